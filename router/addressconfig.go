@@ -10,14 +10,17 @@ type AddressConfig struct {
 	Prefix       string // the address prefix to match; exactly one of Prefix and Pattern is set
 	Pattern      string
 	Distribution Distribution
-	IngressPhase int // the address phase that senders use, 0..9
+	// IngressPhase is the digit, 0..9, that selects the address table's entry for senders. If it
+	// differs from EgressPhase, messages must pass through an intermediate node such as a queue.
+	IngressPhase int
 	EgressPhase  int
 	Priority     int // the priority of the messages between routers, 0..9; -1 = none
 	Fallback     bool
 	Brokered     bool // clients wait for an embedded queue or topic, instead of using an ordinary address
 }
 
-// Waypoint reports whether senders use phase 0 and receivers phase 1, as at a waypoint.
+// Waypoint reports whether the address is configured as a waypoint, whose messages pass through an
+// intermediate node such as a queue: senders use phase 0, and receivers phase 1.
 func (a *AddressConfig) Waypoint() bool { return a.IngressPhase == 0 && a.EgressPhase == 1 }
 
 // configFor returns the best matching address configuration, or nil (RT F4).
@@ -108,8 +111,9 @@ func (r *Router) DeleteAddressConfig(id uint64) error {
 	return err
 }
 
-// changesPhase reports whether the address's senders and receivers meet only through a waypoint. a
-// may be nil.
+// changesPhase reports whether the address's senders and receivers use different entries of the
+// address table, so that messages reach the receivers only through an intermediate node such as a
+// queue. a may be nil.
 func (a *AddressConfig) changesPhase() bool { return a != nil && a.IngressPhase != a.EgressPhase }
 
 func (r *Router) isWaypoint(text string) bool { return r.configFor(text).changesPhase() }

@@ -123,8 +123,8 @@ func (c *Conn) attachPeer() attachPeer {
 	return attachPeer{role: c.opts.Role, controlLinkUp: c.neighbour != nil && c.neighbour.control.Load() != nil, ownerMark: c.ownerMark}
 }
 
-// attachEndpoint resolves the address of, and then accepts or refuses, a link that is neither
-// routed nor between routers.
+// attachEndpoint resolves the address of a link, and then accepts or refuses it. It handles the
+// ordinary links: those that match no link route and carry no inter-router traffic.
 func (co *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	peer := l.conn.attachPeer()
 	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && co.catalog.InUse() {

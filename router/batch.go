@@ -137,11 +137,13 @@ const (
 
 // An outTransfer is a copy of a message, or a part of one, to be sent on an outgoing link.
 type outTransfer struct {
-	kind          transferKind
-	settled       bool
-	owned         bool // parts[0] is not in a read buffer and may be retained
-	own           bool // the message originates at this router
-	fromOutbox    bool // the message comes from a sender's outbox, which has accounted for its memory
+	kind    transferKind
+	settled bool
+	owned   bool // parts[0] is not in a read buffer and may be retained
+	own     bool // the message originates at this router
+	// fromOutbox marks a message that the router retains until its queue settles it. Its memory is
+	// therefore accounted for already.
+	fromOutbox    bool
 	last          bool // transferStreamStart, transferChunk: the message ends here
 	aborted       bool
 	out           *outLink
@@ -378,9 +380,9 @@ func (b *batch) resumeSession(s *session) {
 	w.resumes = append(w.resumes, s)
 }
 
-// reportOutcome passes the state of one copy to the delivery's sender. If the router itself has
-// sent the message to a broker, the settlement goes to its brokerCall. state may be nil. The sender
-// of a multicast gets only the combined outcome of all copies.
+// reportOutcome passes the delivery state that one receiver has reported to the message's sender.
+// If the router itself has sent the message to a broker, the settlement goes to its brokerCall.
+// state may be nil. The sender of a multicast gets only the combined outcome of all copies.
 func (b *batch) reportOutcome(dc *deliveryCopy, state amqp.Raw, settled bool) {
 	d := dc.d
 	if dc.isUnicast() {

@@ -15,10 +15,10 @@ import (
 
 // This file lets the server and the management agent use the catalog from outside the core.
 
-// DescribeBroker sets the directory header of one of this router's brokers, and advertises all its
-// names in one step. If states is false, the broker is a cluster's follower: it only refers to the
-// cluster's list of names, if h.ID is known, and the leader publishes the list. h.Host is filled
-// in.
+// DescribeBroker announces one of this router's brokers to the network with the description h, and
+// advertises all its queue and topic names in one step. If states is false, the broker is a
+// cluster's follower: it only refers to the cluster's list of names, if h.ID is known, and the
+// leader publishes the list. h.Host is filled in.
 func (r *Router) DescribeBroker(broker string, h directory.Header, states bool) {
 	r.callCore(func(co *core) { co.describeBroker(broker, h, states) })
 }
@@ -68,8 +68,8 @@ func (r *Router) AnnounceStop() {
 	r.callCore(func(co *core) { co.catalog.AnnounceStop() })
 }
 
-// StandingOf returns how other brokers' lists restrict a queue or topic of one of this router's
-// brokers.
+// StandingOf returns whether a queue of one of this router's brokers was replaced by a promoted
+// replica, or whether its topic gets no published messages because of another broker.
 func (r *Router) StandingOf(broker string, key directory.Key) (s directory.Standing) {
 	r.callCore(func(co *core) { s = co.catalog.StandingOf(broker, key) })
 	return s
@@ -177,14 +177,17 @@ func (r *Router) BypassedSubscriptions() []directory.Key {
 	return r.core.catalog.BypassedSubscriptions()
 }
 
-// NeedsWaypoint reports whether a router of the network uses the waypoint of a queue, or may do so.
+// NeedsWaypoint reports whether a router of the network reaches a queue, or may do so, by ordinary
+// message routing instead of a link for each client. The queue then needs a waypoint: links that
+// connect it to its address.
 func (r *Router) NeedsWaypoint(name string) (needed bool) {
 	r.callCore(func(co *core) { needed = co.catalog.NeedsWaypoint(name) })
 	return needed
 }
 
-// DeleteWaypointRow makes [Router.HostedWaypoints] report a row as deleted, for as long as the
-// broker lists the name.
+// DeleteWaypointRow hides one of the management entities that stand for a queue's address and
+// autolinks: [Router.HostedWaypoints] reports it as deleted, for as long as the broker lists the
+// name.
 func (r *Router) DeleteWaypointRow(broker, name string, row directory.WaypointRows) {
 	r.callCore(func(co *core) { co.catalog.DeleteWaypointRow(broker, name, row) })
 }

@@ -51,7 +51,8 @@ func (h catalogHost) Changed(change catalog.Change) {
 	co.join.update()
 }
 
-// affectedBy returns the names whose links must be reconciled.
+// affectedBy returns the queue and topic names whose clients' links must be checked again after a
+// change in the brokers that host them.
 func (h catalogHost) affectedBy(change catalog.Change) []string {
 	names := change.Names
 	if change.All {
@@ -190,8 +191,8 @@ func (co *core) routeAndCost(host queuelink.Host, queue string) (*Conn, int32) {
 	return cc.Conn, cost
 }
 
-// routeTo returns the connection that leads to a queue host, or nil if the queue host is offline or
-// unreachable.
+// routeTo returns the connection that is the next hop towards the broker host, or nil if the broker
+// is offline or unreachable.
 func (co *core) routeTo(host queuelink.Host) *Conn {
 	c, _ := co.routeAndCost(host, "")
 	return c

@@ -122,7 +122,8 @@ func (fh frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
 	return refusal == nil
 }
 
-// connPeer is the clientid.Peer of a connection that the router serves.
+// connPeer lets the registry of unique client ids check how long a connection to the router has
+// been silent, and close it. It implements clientid.Peer.
 type connPeer struct{ c *Conn }
 
 func (p connPeer) Silence() time.Duration {
@@ -169,7 +170,8 @@ func (v *Visitor) Establish(c brokerconn.Conn, o *amqp.Open, ours *amqp.ConnConf
 	return nil
 }
 
-// visitorPeer is the clientid.Peer of a connection that a broker serves.
+// visitorPeer lets the registry of unique client ids check and close a connection that an embedded
+// broker serves directly. It implements clientid.Peer.
 type visitorPeer struct {
 	brokerconn.Conn
 	v *Visitor
@@ -200,9 +202,10 @@ type idUplink struct {
 	answer func(*amqp.Error) // called with nil if the claim is granted; after an error, the owner must call detach
 }
 
-// attachIDUplink forwards a claim towards the registrar's queue host, and returns the function that
-// withdraws it. It returns nil if there is no route, if the route leads back to the connection
-// from, if the next router runs an earlier release, or if the attach fails.
+// attachIDUplink forwards a request for exclusive use of a client id towards host, the broker whose
+// router decides such requests, and returns the function that withdraws it. It returns nil if there
+// is no route, if the route leads back to the connection from, if the next router runs an earlier
+// release, or if the attach fails.
 func (co *core) attachIDUplink(host queuelink.Host, claim *queuelink.IDClaim, from *Conn, answer func(*amqp.Error)) (detach func()) {
 	to := co.routeTo(host)
 	if to == nil || to == from || !to.remote.Load().takesIDClaims {

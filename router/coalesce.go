@@ -22,7 +22,8 @@ const (
 	coalesceBelow = 32 << 10
 )
 
-// A loadMeter tells whether a shard is busy. The lock of its readGate guards it.
+// A loadMeter tells whether a group of connections is read so continuously that small writes should
+// be delayed and combined. The lock of its readGate guards it.
 type loadMeter struct {
 	reading     int   // readers that have a buffer or wait for one
 	lastEnd     int64 // when a reader last finished, in nanoseconds
@@ -52,7 +53,8 @@ func (m *loadMeter) end(now int64) {
 	m.lastEnd = now
 }
 
-// A flusher writes the output that readers have left in its shard's connections.
+// A flusher is the goroutine that writes the delayed small outputs of a busy group of connections,
+// so that one write carries the results of many reads.
 type flusher struct {
 	pending       atomic.Bool // the flusher has been woken and has not finished; changed under mu
 	wake          chan struct{}
@@ -125,7 +127,8 @@ func (f *flusher) take(spare []*Conn) (conns []*Conn) {
 	return conns
 }
 
-// A writePolicy says which writes of a batch may be left to a flusher.
+// A writePolicy says which of a batch's socket writes may be delayed, to be combined with later
+// output.
 type writePolicy uint8
 
 const (

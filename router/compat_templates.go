@@ -18,8 +18,9 @@ type TemplateRouting interface {
 	Matches(sends bool, address string) (key address.Key, ok bool)
 }
 
-// onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and
-// the directory knows the name or no template covers it. sends says whether the peer is the sender.
+// onlyTemplateRoute reports whether a name matches only a link route that this router need not use:
+// the best route is one that a queue template provides for older routers, and the directory knows
+// the name or no template covers it. sends says whether the peer is the sender.
 func (rl *routedLinks) onlyTemplateRoute(sends bool, name string) bool {
 	return rl.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || rl.core.catalog.Lookup(name) != nil)
 }

@@ -109,7 +109,7 @@ type remotePeer struct {
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
-	privateLinks      bool   // the peer is a router that relays private links to external brokers (QUEUE 12.2)
+	privateLinks      bool   // the peer router relays per-client links to external brokers (QUEUE 12.2)
 	compresses        bool   // both ends have agreed on compression (RT F90b)
 	dispatch          bool   // the peer is a Qpid Dispatch router
 	takesIDClaims     bool   // the peer is a router that accepts claims for client ids (QUEUE 10.3)

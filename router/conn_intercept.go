@@ -34,8 +34,9 @@ func expiryPlan(role Role) departure.Plan {
 	return departure.Plan{Settle: time.Second, Limit: 3 * time.Second, Reason: expiredReason}
 }
 
-// interceptors see the frames of a connection before its owner does. Each is nil if the connection
-// does not need it.
+// interceptors holds the components that inspect a connection's frames before the router or broker
+// handles them, such as for rate limits and token renewal. Each is nil if the connection does not
+// need it.
 type interceptors struct {
 	limiter      *ratelimit.Limiter      // enforces the user's rate limits; guarded by the connection's lock
 	commits      *commitgate.Gate        // keeps commits from overtaking messages; guarded by the connection's lock
@@ -44,7 +45,8 @@ type interceptors struct {
 	stopRenewing context.CancelFunc
 }
 
-// An interceptedConn is an admitted connection of the router or of a broker.
+// An interceptedConn describes an admitted connection, of the router or of a broker, with what
+// startInterceptors needs to set up its rate limits and token renewal.
 type interceptedConn struct {
 	intercept.Host
 	engine    *amqp.Conn
@@ -128,7 +130,8 @@ func (fh frameHandler) admitLogin(a *Admission, container string) bool {
 	return true
 }
 
-// intercept starts the interceptors of a connection that the router serves.
+// intercept starts the rate limiter, token expiry and token renewal of a connection that the router
+// serves.
 func (fh frameHandler) intercept(a *Admission) {
 	c := fh.Conn
 	if c.opts.Role == RoleEdge {
@@ -140,7 +143,8 @@ func (fh frameHandler) intercept(a *Admission) {
 	})
 }
 
-// Intercept starts the interceptors of an admitted client.
+// Intercept starts the rate limiter, token expiry and token renewal of a broker's admitted client.
+// It returns the limiter, or nil if the client has no rate limit.
 func (v *Visitor) Intercept(engine *amqp.Conn, host intercept.Host) *ratelimit.Limiter {
 	v.interceptors = v.r.startInterceptors(interceptedConn{
 		Host: host, engine: engine, options: &v.o, admission: &v.admission, event: v.event,
@@ -149,7 +153,8 @@ func (v *Visitor) Intercept(engine *amqp.Conn, host intercept.Host) *ratelimit.L
 	return v.interceptors.limiter
 }
 
-// connHost is the intercept.Host of a connection that the router serves.
+// connHost lets components such as the rate limiter run code under the lock of a router's
+// connection, and fail its transactions. It implements intercept.Host.
 type connHost struct{ c *Conn }
 
 func (h connHost) Do(f func()) {

@@ -29,7 +29,7 @@ type connReader struct {
 
 	slot         readSlot
 	borrowed     *[readBufferSize]byte // the read buffer, between BorrowBuffer and ReturnBuffer
-	coalesce     bool                  // the shard was busy at BorrowBuffer, so small writes may be combined
+	coalesce     bool                  // many connections were active at BorrowBuffer, so small writes may be combined
 	joining      inPlaceMessage
 	sparePartial *partialDelivery
 	inflater     *deflate.Reader // decompresses the input; nil until the peer sends a compressed block
@@ -161,8 +161,8 @@ func (cr *connReader) runBatch() {
 }
 
 // mayDetachProxy reports whether ev ends a consumer at an edge router. The outcomes of its
-// deliveries must then precede the event, which may detach the proxy link that they came from
-// (EDGE 3.10).
+// deliveries must then precede the event, which may detach the link on which they arrived from the
+// interior router (EDGE 3.10).
 func (cr *connReader) mayDetachProxy(ev event) bool {
 	return cr.r.opts.Mode == Edge && ev.endsOutLink() && cr.opts.Role != RoleEdge
 }
@@ -366,9 +366,9 @@ func (cr *connReader) routeBuffered() {
 	b.hasRoutedMessages = false
 }
 
-// recordArrival counts a message that has arrived or started to arrive, and assigns its broker link
-// if it needs one. For an unsettled message it sets m.d and registers that delivery in its session
-// and link, which must happen before any copy is sent.
+// recordArrival counts a message that has arrived or started to arrive, and chooses the link to its
+// queue's broker if it needs one. For an unsettled message it sets m.d and registers that delivery
+// in its session and link, which must happen before any copy is sent.
 func (lc *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	lc.counts.LastDelivery = b.now

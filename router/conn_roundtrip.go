@@ -28,7 +28,8 @@ func (p *tripProbe) start(l *amqp.Link, now int64) {
 	}
 }
 
-// timeEcho asks an edge router to answer the next flow of its link for heartbeats.
+// timeEcho measures the round trip to an edge router: it requests an echo in the next flow of that
+// router's link for heartbeats, and times the answer.
 func (lc *lockedConn) timeEcho(in *inLink) {
 	if lc.probe != nil && lc.probe.link != in.amqp {
 		in.amqp.RequestEcho()

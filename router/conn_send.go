@@ -28,7 +28,7 @@ type lockedConn struct {
 	spare             []byte                     // the output buffer not in use
 	boxes             []*[]byte                  // spare slice pointers, so that returning a buffer to the pool allocates nothing
 	writing           bool                       // a goroutine is writing a buffer taken from eng.Out
-	flushDue          bool                       // the connection is in its flusher's list
+	flushDue          bool                       // the connection is queued for a delayed, combined write
 	writingBytes      int                        // size of the buffer being written
 	pendingSeen       int                        // eng.Pending() at the last call of noteCongestion
 	outputCharged     int                        // bytes of output charged to the account
@@ -56,8 +56,10 @@ type lockedConn struct {
 	rejectsDrain      bool                          // the peer ended a session when asked to drain a link
 	slow              slowWatch
 	cause             clientrule.Cause // why the links end: CutOff once another connection took this live client's id
-	edgeSettlesFirst  bool             // the peer is an edge router that settles before it closes a proxy link (EDGE 3.10)
-	writeDone         chan struct{}    // closed when the current write ends; nil if no goroutine waits
+	// edgeSettlesFirst is set if the peer is an edge router that settles deliveries before it
+	// closes the link on which it receives for an address's consumers (EDGE 3.10).
+	edgeSettlesFirst bool
+	writeDone        chan struct{} // closed when the current write ends; nil if no goroutine waits
 
 	interceptors interceptors
 	deflater     *deflate.Writer // compresses output; nil without compression; used by the goroutine that is writing

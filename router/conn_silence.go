@@ -31,7 +31,8 @@ func (c *Conn) helloAllowance() time.Duration {
 // even while its data cannot be read yet, as within a TLS record or after a lost packet.
 type packetCounter interface{ PacketsReceived() uint32 }
 
-// A packetSample is the latest count of a packetCounter.
+// A packetSample is the latest count of the packets received on a connection. A change in the count
+// shows that the peer is alive, even if no data can be read yet.
 type packetSample struct {
 	count        uint32
 	takenAt      int64

@@ -25,8 +25,8 @@ import (
 // floor, so that a transaction can send all its messages (package commitgate). A rate limit sets a
 // ceiling, which takes precedence (package ratelimit).
 
-// usesAccount reports whether the link is open and gets its credit back as its own messages end,
-// through its credit.Account, instead of from a queue or a remote receiver.
+// usesAccount reports whether the link is open and regains credit as its own messages are settled
+// or dropped, through its credit.Account, instead of from a queue or a remote receiver.
 func (in *inLink) usesAccount() bool {
 	return in.isPacedHere() && !in.usesQueue()
 }
@@ -374,8 +374,8 @@ func (lc *lockedConn) answerDrain(out *outLink, now int64) {
 	out.noteZeroCredit(0, now)
 }
 
-// passDrained tells the receiver behind a broker link or a routed link that the sender has drained
-// n credit.
+// passDrained reports that the sender on in has given up n credit in a drain. The report goes to
+// the receiver that the link feeds: a queue's consumer, or the other half of a routed link.
 func (lc *lockedConn) passDrained(in *inLink, n uint32, b *batch) {
 	if in.usesQueue() {
 		lc.senderDrained(in, n, b)

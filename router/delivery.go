@@ -25,7 +25,7 @@ type delivery struct {
 	traced         bool   // the delivery has a span in lockedConn.spans
 	isMulticast    bool   // the copies are in multicast, not in single
 	creditAdvanced bool   // the sender has regained this delivery's credit before its settlement
-	kept           bool   // the sender's outbox retains the message; see sessionResumption.kept
+	kept           bool   // the message is retained until its queue settles it; see sessionResumption.kept
 	concluded      bool   // the external broker has this delivery's outcome, and gets no further disposition
 	arriving       bool   // the message's last frame has yet to be handled
 
@@ -166,7 +166,7 @@ func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 }
 
 // unregister removes an unsettled delivery from its link and session. Unlike removeUnsettled, it
-// leaves the message in the sender's outbox.
+// keeps a message that the router retains for sending to its queue again.
 func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.locked.endSpan(d, state)

@@ -33,8 +33,8 @@ const (
 
 	blockedRateLimit     = "rate-limit"     // the sender's user is at a rate limit of its group
 	blockedSaturated     = "saturated"      // a connection between routers is the limit
-	blockedMerging       = "merging"        // a topic's publishers wait until one of its brokers has all its subscriptions
-	blockedMergeFailed   = "merge-failed"   // the broker into which a topic is merged has refused a subscription
+	blockedMerging       = "merging"        // publishers wait while a topic's subscriptions are copied to one broker
+	blockedMergeFailed   = "merge-failed"   // a broker has refused a subscription that was being copied to it
 	blockedSecondaryDown = "secondary-down" // a topic takes publishes, but one of its brokers is offline
 )
 
@@ -252,7 +252,8 @@ func (q *diagnosis) pausedByOutage(in *inLink) *Blocked {
 		in.conn.problemPeer(), most, name)}
 }
 
-// queueUnavailable explains a queue or topic to which a client has no broker link.
+// queueUnavailable returns the diagnosis for a client whose queue or topic is unavailable, so that
+// the router has no link to any of its brokers.
 func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
 	if name := a.key.Text(); q.describe(a).noun == "" && q.r.core.catalog.IsExternal(name) {
 		return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedPathLost, Text: "No router with a working autolink for " + name + " can be reached"})
@@ -264,7 +265,8 @@ func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
 // noun returns "topic" or "queue" for an address that an embedded broker serves.
 func (q *diagnosis) noun(a *addressEntry) string { return cmp.Or(q.describe(a).noun, "queue") }
 
-// describe returns what the queue directory says about an address.
+// describe returns whether an address is a queue or a topic, and why its clients wait, according to
+// the network's record of brokers. The result is cached.
 func (q *diagnosis) describe(a *addressEntry) nameStatus {
 	name := a.key.Text()
 	status, ok := q.names[name]
@@ -326,8 +328,8 @@ func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
 	return worst
 }
 
-// privateConsumers returns this router's clients that receive from an address through private
-// links. No broker reports on them.
+// privateConsumers returns this router's consumers of the address a that have their own links to an
+// external broker. No broker reports on them.
 func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
 	if a.queueConsumers.Load() > 0 && q.r.core.catalog.IsExternal(a.key.Text()) {
 		q.r.callCore(func(co *core) {
@@ -504,7 +506,8 @@ func describeTwoKinds(name string, first, second *directory.Holder) string {
 
 const forgetAdvice = ". If that broker is gone permanently, run: "
 
-// A nameStatus is what the directory says about an address, for a diagnosis.
+// A nameStatus says, for a diagnosis, whether an address is a queue or a topic, and why its clients
+// wait or are refused.
 type nameStatus struct {
 	noun    string   // "queue" or "topic"; "" = neither
 	blocked *Blocked // why the address's clients wait or are refused; nil = no reason in the directory
@@ -579,8 +582,8 @@ func (co *core) statusOf(name string) (s nameStatus) {
 }
 
 // describeMerge explains why the publishers of a topic wait for rival, another broker that must
-// first copy its subscriptions to the topic's primary. Only the rival's router knows why a merge
-// fails.
+// first copy its subscriptions to the broker that is to receive the topic's messages. Only the
+// rival's router knows why the copying fails.
 func (co *core) describeMerge(name string, q *directory.Name, rival *directory.Holder) *Blocked {
 	if why := co.merges.Failure(q.Key); why != "" {
 		return &Blocked{Code: blockedMergeFailed, Text: fmt.Sprintf("Publishers of the topic %s wait, because %s", name, why)}

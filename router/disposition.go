@@ -262,8 +262,8 @@ func (b *batch) forwardSenderDisposition(d *delivery, state amqp.Raw, settled bo
 
 // applySenderDisposition passes the sender's disposition to the receiver of one copy, and
 // unregisters the copy if it is settled. If the copy is not sent yet, its transfer will carry the
-// state and settlement. On a routed link the work may wait in the session's lane. lc is the
-// connection of the copy's outgoing link.
+// state and settlement. On a routed link the disposition may wait behind a blocked transfer of its
+// session. lc is the connection of the copy's outgoing link.
 func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	dc := e.copy
 	out := dc.out
@@ -326,7 +326,8 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 
 // applyInDisposition sends the state of deliveries r.first to r.last to their sender. If r settles
 // them, it unregisters them and returns or withholds their credit; a delivery that is still
-// arriving is settled only after its last frame. The work may wait in the session's lane.
+// arriving is settled only after its last frame. In a session with routed links, the disposition
+// may wait behind a blocked transfer.
 func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	s := r.sess
 	if s.queueCopies != nil {

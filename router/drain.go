@@ -130,7 +130,8 @@ func (r *Router) FlushQueues() (messages int, outcomes bool) {
 	return messages, outcomes
 }
 
-// isOwnSender reports whether the binding may have the only copy of a message.
+// isOwnSender reports whether the binding belongs to a sender at this router that is not a broker.
+// The messages that the router retains for it may then be the only copies.
 func (qb *queueBinding) isOwnSender() bool { return qb.kept != nil && !qb.client.in.isFromBroker() }
 
 // Traffic is the activity of a set of links at one moment. The links are idle between two equal
@@ -202,8 +203,8 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 	return t
 }
 
-// DetachRelayedConsumers ends the broker links that this router relays for consumers at other
-// routers, which then attach again.
+// DetachRelayedConsumers ends the links to queues that cross this router on behalf of consumers at
+// other routers, which then attach again.
 //
 // An older router nearer to the queue keeps taking messages for a paused consumer, and reports the
 // end of its connection to this router as an error. The queue would count those messages as failed
@@ -230,9 +231,9 @@ func (r *Router) DetachRelayedConsumers() {
 	}
 }
 
-// pauseBrokerLink pauses or resumes one broker link. On a consumer's link, a pause revokes the
-// credit that the queue has not used yet, and a drain finds nothing. A producer is paused through
-// refreshQueueEnd.
+// pauseBrokerLink pauses or resumes the messages on one link between this router and a queue's
+// broker. On a consumer's link, a pause revokes the credit that the queue has not used yet, and a
+// drain finds nothing. A producer is paused through refreshQueueEnd.
 func (lc *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
 	l.queueEnd.paused = pause
 	if bl := l.brokerLink; l.in != nil { // a consumer's link; the consumer gets time to settle its messages
@@ -242,16 +243,16 @@ func (lc *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
 	lc.refreshQueueEnd(l, b)
 }
 
-// pausesProducer reports whether out is a broker link whose producer is paused, by this router or
-// one nearer to the queue.
+// pausesProducer reports whether out is a link towards a queue whose producer is paused, by this
+// router or one nearer to the queue.
 func (out *outLink) pausesProducer() bool {
 	qe := out.queueEnd
 	return !qe.consumer && (qe.paused || (out.amqp.Drain && out.conn.opts.Role.OfRouters()))
 }
 
-// applyProducerPause returns the part of the offered credit that a link gets. A client gets none
-// from a paused shard. A relay gets all of it, and passes the pause on by setting the drain flag of
-// its link.
+// applyProducerPause returns how much of the credit that a queue's brokers have offered is granted
+// to the sender on in. A client gets none from a paused broker. An intermediate router passes all
+// of it on, and signals the pause by setting the drain flag of its link.
 func (in *inLink) applyProducerPause(offered uint32) uint32 {
 	if in.leadsToBroker() {
 		return offered // the link leads to a consumer, whose drain has its usual meaning

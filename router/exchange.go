@@ -10,7 +10,8 @@ import (
 // message's subject (RT 5.1). The core owns exchanges and bindings. Readers see them as an
 // immutable part of the address's forwarding set, and share only the counters.
 
-// Exchange is one router.config.exchange (MG 7.8).
+// An Exchange has the settings and counters of an address whose messages are forwarded by subject.
+// It is the management entity router.config.exchange (MG 7.8).
 type Exchange struct {
 	ID             uint64 // identity; assigned by AddExchange
 	Name           string
@@ -28,7 +29,8 @@ type Exchange struct {
 	Diverted  uint64 // forwarded deliveries that went to the alternate
 }
 
-// Binding is one router.config.binding (MG 7.9).
+// A Binding makes an exchange forward the messages whose subject matches Key to the address
+// NextHop. It is the management entity router.config.binding (MG 7.9).
 type Binding struct {
 	ID           uint64 // identity; assigned by AddBinding
 	Name         string
@@ -95,7 +97,7 @@ type bindingRoute struct {
 
 func (c *Binding) route() bindingRoute { return bindingRoute{c.Key, c.NextHop, c.NextHopPhase} }
 
-// publish publishes a new view of x to the readers.
+// publish gives the goroutines that forward messages a new snapshot of the bindings of x.
 func (t *exchangeTable) publish(x *exchange) {
 	x.view = &exchangeView{x: x, bindings: x.bindings, alternate: x.alternate}
 	t.core.publishAddress(x.addr)

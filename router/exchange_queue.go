@@ -59,8 +59,9 @@ func (qb *queueBinding) outageSoFar() (shortest time.Duration) {
 	return shortest
 }
 
-// admitCopy reports whether an exchange may send a copy on a route, which it may unless the queue
-// has been unavailable for too long. A refused presettled copy is counted as dropped.
+// admitCopy reports whether an exchange may send a copy of a message to the queue of route, which
+// it may unless the queue has been unavailable for too long. A refused presettled copy is counted
+// as dropped.
 func (cr *connReader) admitCopy(route *anonymousRoute, settled bool) bool {
 	downAt := route.downAt.Load()
 	admitted := downAt == 0 || cr.b.now < downAt
@@ -125,8 +126,8 @@ func (cr *connReader) routeToHop(m *message, settled bool, h *hop) (route *anony
 	return route
 }
 
-// sendToQueue passes an exchange's copy to the queue of l.m.route. The copy is retained in the
-// outbox, and sent at once if a broker link is available.
+// sendToQueue passes an exchange's copy to the queue of l.m.route. The router retains the copy
+// until the queue settles it, and sends it at once if a link to the broker is available.
 func (cr *connReader) sendToQueue(l *leg, creditTo *inLink) {
 	m, q, lc := l.m, l.m.in.queueCopies, cr.lock()
 	if l.copy == nil && creditTo == nil { // every presettled copy holds credit, so that the slowest queue sets the pace
