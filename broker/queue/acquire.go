@@ -82,7 +82,7 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 }
 
 // Hold withholds message s, and the messages after it in delivery order, from consumers while s is
-// being requeued. Hold(0) lifts the hold.
+// being requeued, so that no later message overtakes it. Hold(0) lifts the hold.
 func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, int8(q.levelOf(s)) }
 
 // Precedes reports whether message a is delivered before message b: by priority level, then by

@@ -14,8 +14,9 @@ func (c *Consumer) Standby() bool {
 // Active returns the single active consumer, or nil if the queue has none.
 func (q *Queue) Active() *Consumer { return q.active }
 
-// activate makes c the active consumer unless it is on standby or a browser, and reports whether it
-// may get messages.
+// activate makes c the one consumer that gets the messages of a queue with a single active
+// consumer, and reports whether c may get messages. It returns false while c must wait for another
+// consumer or for unsettled messages. A browser may get messages, but does not take the role.
 func (c *Consumer) activate() bool {
 	if c.Standby() {
 		return false
@@ -46,7 +47,7 @@ func (q *Queue) setActive(c *Consumer, r rank) {
 		return
 	}
 	q.active = c
-	for _, other := range q.consumers { // other consumers can own groups through a claim, or from before the setting was on
+	for _, other := range q.consumers { // other consumers can own groups from resuming a lost link, or from before the setting was on
 		if other != c {
 			q.disownGroups(other)
 		}

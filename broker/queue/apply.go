@@ -1,7 +1,7 @@
 package queue
 
-// applySetFlow applies a SetFlow operation. If this queue proposed the operation, it is already in
-// effect, and only pendingFlowOps changes.
+// applySetFlow sets whether flow control has stopped the senders, and how often it has. A change
+// that this queue proposed itself is already in effect, so it is only counted as applied.
 func (q *Queue) applySetFlow(stopped bool, count uint64) {
 	if q.pendingFlowOps > 0 {
 		q.pendingFlowOps--
@@ -40,7 +40,7 @@ func (q *Queue) applyRedeliver(op *Op) {
 	e := &b.entries[i]
 	e.deliveryCount = op.DeliveryCount
 	e.state &^= offering | offered
-	if e.state&acquired == 0 { // an acquired message may have been claimed since, which has set its suspect count
+	if e.state&acquired == 0 { // an acquired message may have gone to a resuming consumer since, which has set its suspect count
 		e.setSuspect(max(e.suspect(), op.Suspect))
 	}
 	q.annotate(b, i, op.Seq, op.Annotations)

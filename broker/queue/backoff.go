@@ -8,8 +8,10 @@ import (
 // Backoff says how long a message waits after a failed delivery. With the zero value it does not
 // wait.
 type Backoff struct {
-	Delay      uint32 // the delay after the first failure, in milliseconds
-	Multiplier uint32 `json:",omitzero"` // the whole part of [Definition.BackoffFactor]; 0 = 1
+	Delay uint32 // the delay after the first failure, in milliseconds
+	// Multiplier is the whole part of the factor by which each further failure multiplies the delay
+	// (see [Definition.BackoffFactor]); 0 = 1.
+	Multiplier uint32 `json:",omitzero"`
 	Max        uint32 `json:",omitzero"` // the longest delay in milliseconds; 0 = as much as this field can hold
 }
 

@@ -2,8 +2,9 @@ package queue
 
 // This file lets a consumer whose link was lost continue on a new link.
 
-// Beyond returns the message that the last Next has not acquired because its sequence number is
-// above the limit [Consumer.Reach], or 0.
+// Beyond returns the message that the last Next withheld because its sequence number is above
+// [Consumer.Reach], the highest that c may get so far, or 0 if there is none. The caller must raise
+// that limit before c can continue.
 func (c *Consumer) Beyond() Seq { return c.beyond }
 
 // AddSuspect counts one more possible delivery of message s on a lost link (see [Message.Suspect]),
@@ -28,7 +29,7 @@ func (c *Consumer) IsActive() bool { return c.queue != nil && c.queue.active == 
 // HasGroups reports whether c owns a message group.
 func (c *Consumer) HasGroups() bool { return len(c.groups) > 0 }
 
-// HasLostGroup reports whether a group belongs to a consumer other than c.
+// HasLostGroup reports whether the message group with that id belongs to a consumer other than c.
 func (c *Consumer) HasLostGroup(id uint64) bool {
 	if c.queue == nil || c.queue.groups == nil {
 		return false
@@ -47,13 +48,14 @@ type Claim struct {
 	Leaving  bool   // the consumer takes no further message, and needs neither the group nor the active role
 }
 
-// A rank decides between competing claims to one message group, or to the role of active consumer.
-// A consumer is not told when it loses either, so several may claim it, and the consumer that
-// received the latest message wins. The zero value is final: no claim displaces an owner once Next
-// has given it a message of the group, or has been called for it as the active consumer.
+// A rank decides which consumer gets a message group, or the role of single active consumer, when
+// several ask to have it back after their links were lost. That happens because a consumer is not
+// told when it loses either. The consumer that received the latest message wins. The zero value is
+// final: no resuming consumer displaces an owner once Next has given it a message of the group, or
+// has been called for it as the active consumer.
 type rank struct {
-	seq     Seq   // the latest message that the consumer has claimed, or 0
-	arrived int64 // without a claimed message, the arrival time of the consumer's latest one; at least 1
+	seq     Seq   // the latest message that the consumer has asked to have back, or 0
+	arrived int64 // if seq is 0, the arrival time of the consumer's latest message; at least 1
 }
 
 func (r rank) isFinal() bool { return r == rank{} }
@@ -64,10 +66,11 @@ func (r rank) yieldsTo(other rank) bool {
 	return !r.isFinal() && (r.seq < other.seq || (r.seq == other.seq && r.arrived < other.arrived))
 }
 
-// Claim acquires a specific message for c, regardless of the delivery order. It fails if the
-// message is not available. Unless the message is already consumed, it also fails if another
-// consumer holds its group or the active role with a final [rank], because that consumer would see
-// a gap in its order. Otherwise the group and the role go to the claim with the highest rank.
+// Claim gives c back a message that its client had received on a lost link, regardless of the
+// delivery order. It fails if the message is not available. Unless the message is already consumed,
+// it also fails if another consumer has since been served as the owner of its message group or as
+// the single active consumer, because that consumer would see a gap in its order. Otherwise the
+// group and the role go to the resuming consumer that had received the latest message; see [rank].
 func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	q, s := c.queue, claim.Seq
 	if q == nil || q.gone || c.Browse {
@@ -107,8 +110,9 @@ func (q *Queue) claimedGroup(b *block, i int, claim Claim) uint64 {
 	return b.knownGroup(i)
 }
 
-// contest gives c the role of single active consumer, if the queue has one, and the message group
-// g, unless their present owner outranks r. g may be nil.
+// contest gives c, which resumes after a lost link, the role of single active consumer, if the
+// queue has one, and the message group g. It takes either from an owner only if that owner is
+// resuming too, and r shows that c had received a later message. g may be nil.
 func (c *Consumer) contest(g *group, r rank) {
 	q := c.queue
 	if q.Definition.SingleActiveConsumer {
@@ -137,10 +141,10 @@ func (c *Consumer) ClaimActiveRole() {
 	}
 }
 
-// ClaimGroup makes c the owner of a group, unless another consumer has unsettled messages of it or
-// a higher [rank]. arrived is the arrival time of the latest message that c has had of it. A queue
-// with a single active consumer ignores the claim, because a consumer on standby would block the
-// group.
+// ClaimGroup gives a message group back to c, whose client owned it on a lost link. It does nothing
+// if the group has unsettled messages, or an owner that takes precedence (see [rank]). arrived is
+// the arrival time of the latest message that c has had of it. A queue with a single active
+// consumer ignores the claim, because a consumer on standby would block the group.
 func (c *Consumer) ClaimGroup(id uint64, arrived int64) {
 	q := c.queue
 	if q == nil || q.gone || c.Browse || id == 0 || q.Definition.SingleActiveConsumer {

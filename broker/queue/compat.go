@@ -10,9 +10,10 @@ import (
 // reads that and later ones.
 const FormatVersion = 3
 
-// RenameHidden appends "~" and the ID to the name of each loaded queue that another queue of the
-// same name hides, and returns those queues. Releases up to 0.2.0 accepted names that are not
-// UTF-8, and stored U+FFFD for each invalid byte.
+// RenameHidden resolves name collisions among the loaded queues. It appends "~" and the ID to the
+// name of each queue that cannot be looked up because another has the same name, and returns those
+// queues. Collisions exist because releases up to 0.2.0 accepted names that are not UTF-8, and
+// stored U+FFFD for each invalid byte.
 func (s *State) RenameHidden() (renamed []*Queue) {
 	for id, q := range s.queues {
 		if d := *q.Definition; !q.gone && s.names[d.Name] != q && strings.ContainsRune(d.Name, utf8.RuneError) {

@@ -11,8 +11,9 @@ type Consumer struct {
 	Browse bool                // the consumer sees each message once, and leaves it in the queue
 	Match  func(*Message) bool // nil matches all messages; the message is only valid during the call
 
-	// Masks, unless nil, let the consumer skip messages by their signatures: Match accepts a
-	// message only if its signature has all the bits of one mask. They need [Queue.SetSigner].
+	// Masks, unless nil, let the consumer skip a message without reading its payload. The queue
+	// keeps a 64-bit summary (signature) of the payload, and Match can accept the message only if
+	// that has all the bits of one mask. Masks need [Queue.SetSigner].
 	Masks []uint64
 
 	Owner any // any value that the caller wants to associate with the consumer
@@ -33,9 +34,9 @@ type Consumer struct {
 	excluded    Seq                 // one message of notHere; while it is in the queue, the map need not be searched
 	pruned      int                 // size of notHere after dequeued messages were last pruned from it
 	groups      map[*group]struct{} // the message groups that it owns
-	roleRank    rank                // its precedence over resuming consumers, while it is the active consumer
+	roleRank    rank                // decides whether a consumer that resumes a lost link takes the active role from it
 
-	watches   bool // the consumer is part of a Watcher
+	watches   bool // it takes no messages, and only observes new ones for a Watcher
 	exhausted bool // the last Next found no message; see Exhausted
 	proposed  bool // the operation that records the delivery of awaited is already proposed; see Awaits
 	awaited   Seq  // the message whose delivery must be stored before the consumer gets it; 0 = none
@@ -120,7 +121,8 @@ func (c *Consumer) Exhausted() bool { return c.exhausted }
 // Next acquires the next message for c; a browser only sees it. It returns false if no message is
 // available to c, and in four cases in which the caller must act and try again: the payload is not
 // in memory (see Missing), the message must first be stored as about to be delivered (see Awaits)
-// or is beyond Reach (see Beyond), or the work budget is used up (see [State.Tired]).
+// or has a higher sequence number than Reach allows (see Beyond), or consumers have skipped too
+// many messages in one go (see [State.Tired]).
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
 	c.exhausted, c.awaited, c.beyond = false, 0, 0
@@ -173,8 +175,9 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 	return 0, Message{}, false
 }
 
-// refusingGroup returns the group of that id if it does not admit c, and otherwise nil. Groups do
-// not apply to browsers.
+// refusingGroup returns the message group of that id if c may not get its messages now, and
+// otherwise nil. That is so while the group belongs to another consumer, or waits for a delayed
+// message or for a previous owner's unsettled ones. Groups do not apply to browsers.
 func (c *Consumer) refusingGroup(id uint64) *group {
 	if g := c.queue.groups.find(id); !c.Browse && !g.admits(c) {
 		return g
@@ -208,7 +211,8 @@ func (d *Definition) priorityRange() (low, high int) {
 	return 5 - (n+1)/2, 4 + n/2
 }
 
-// level returns the level that a priority belongs to.
+// level maps a message's priority to one of the queue's priority levels, by clamping it to the
+// range that the queue distinguishes.
 func (d *Definition) level(priority int) int {
 	low, high := d.priorityRange()
 	return min(max(priority, low), high)

@@ -19,8 +19,9 @@ type Budget struct {
 	// senders hold. A message within credit may then find the queue full, and the caller has to
 	// keep it until there is space.
 	Overcommit bool
-	// HardLimit, with Overcommit, gives refusable senders credit even without space. The caller
-	// refuses their messages at the limit.
+	// HardLimit, with Overcommit, gives credit to senders with [Sender.Refusable] even while the
+	// queue is full. The caller then refuses their messages instead of keeping them until there is
+	// space.
 	HardLimit bool
 
 	full          bool // the last Balance found no space
@@ -29,7 +30,7 @@ type Budget struct {
 	senders       []*Sender
 	waiting       senderList  // senders that need more credit
 	idlers        *senderList // idle senders that lost their unused credit and wait for a new one; nil until there is one
-	probes        int32       // idle senders that hold a credit again
+	probes        int32       // idle senders that hold one credit again, in case they resume sending
 	recentSize    uint32      // a decaying maximum of the sizes of recent messages, in bytes
 	reserved      int64       // messages that may still arrive, in flight or within credit
 	revoked       int64       // the part of reserved that is covered only by revoked credit
@@ -39,8 +40,10 @@ type Budget struct {
 // A Sender is the credit state of one link that sends to the queue. Its counts follow the link's
 // delivery-count, which is a serial number.
 type Sender struct {
-	Capacity  int64 // bounds the sum of its credit and its unsettled messages
-	Refusable bool  // the sender is anonymous, and no other shard has space; see Budget.HardLimit
+	Capacity int64 // bounds the sum of its credit and its unsettled messages
+	// Refusable means that the sender's messages may be refused at a full queue instead of waiting
+	// for space: its link is anonymous, or no other shard has space. See Budget.HardLimit.
+	Refusable bool
 
 	deliveryCount uint32
 	limit         uint32 // the delivery-count up to which it has credit
@@ -142,8 +145,8 @@ func (g *Budget) Heard(s *Sender, deliveryCount, linkCredit uint32) {
 // Reserved returns how many messages may still arrive under the credit that was issued.
 func (g *Budget) Reserved() int64 { return g.reserved }
 
-// Waits reports whether a sender waits for credit, or is due to lose some. Balance must then also
-// be called periodically.
+// Waits reports whether a sender waits for credit, or holds credit that is to be revoked because
+// the queue is stopped or full. Balance must then also be called periodically.
 func (g *Budget) Waits() bool {
 	if g.stopped {
 		return g.reserved > g.revoked

@@ -12,18 +12,20 @@ import (
 type cursor struct {
 	next    Seq
 	revisit []visit // the passed messages that the consumer must see again, as a min-heap by seq
-	groups  int     // the number of visits in revisit that name a group
+	groups  int     // the number of entries in revisit that stand for a range of a message group
 }
 
-// maxGroupVisits bounds the message groups that a cursor must search again. Each visit to a group
-// searches its whole range, so with more visits a single pass over all messages is cheaper.
+// maxGroupVisits bounds how many message groups a consumer searches separately for messages that it
+// has skipped and may now get. Each search covers the group's whole range, so with more groups a
+// single pass over all messages is cheaper.
 const maxGroupVisits = 128
 
-// cursors has a cursor for each priority.
+// cursors holds a consumer's position in the queue, separately for each message priority.
 type cursors [priorities]cursor
 
-// A visit names messages that consumers must see again: the message seq or, with a group, its
-// messages from seq to last.
+// A visit names messages that consumers have passed and must examine again, because they have
+// become available since: the message seq or, with a group, that message group's messages from seq
+// to last.
 type visit struct {
 	seq, last Seq
 	group     uint64
@@ -41,8 +43,9 @@ func (c *Consumer) resetCursors() {
 	c.returnsRead = c.queue.returnLog.end()
 }
 
-// SkipTo moves a new browser past the messages of one priority up to last. It does not pass those
-// that have arrived after the given time, because a restart may have reused their numbers.
+// SkipTo lets a new browser continue where an earlier one stopped: it moves c past the messages of
+// one priority up to last. It does not pass those that have arrived after the given time, because a
+// restart may have reused their numbers.
 func (c *Consumer) SkipTo(priority uint8, last Seq, arrived int64) {
 	q := c.queue
 	first := sort.Search(int(min(last, q.Last()))+1, func(from int) bool {
@@ -54,7 +57,8 @@ func (c *Consumer) SkipTo(priority uint8, last Seq, arrived int64) {
 }
 
 // candidate returns the first available message, in delivery order, that the cursors have not seen.
-// It moves them past the messages whose labels show that c cannot have them. at may be nil.
+// It moves them past the messages whose cached message group or selector signature shows that c
+// cannot have them. at may be nil.
 func (c *Consumer) candidate(at *cursors) (s Seq, priority int, result searchResult) {
 	root := c.queue.index.root
 	if root == nil {
@@ -110,7 +114,8 @@ func (c *Consumer) firstUnseen(at *cursors, priority int) (s Seq, result searchR
 	return s, result
 }
 
-// firstRevisit returns the first available message that k has to see again.
+// firstRevisit returns the first available message of that priority that k has already passed and
+// must examine again, because the message was requeued or its message group has become available.
 func (k *cursor) firstRevisit(q *Queue, priority int) (Seq, searchResult) {
 	for len(k.revisit) > 0 {
 		v := k.revisit[0]
@@ -133,9 +138,9 @@ func (k *cursor) firstRevisit(q *Queue, priority int) (Seq, searchResult) {
 	return 0, notFound
 }
 
-// markSeen moves the cursor past s, which firstUnseen has returned. refusing is the group that
-// keeps the message from the consumer, or nil. The rest of a visit to that group is left until it
-// opens again.
+// markSeen moves the cursor past s, which firstUnseen has returned. refusing is the message group
+// that keeps the message from the consumer, or nil. That group remembers what the consumer has
+// skipped, so that it is examined again when the group becomes available.
 func (k *cursor) markSeen(s Seq, refusing *group) {
 	if refusing != nil {
 		refusing.noteSkipped(s, s)
@@ -201,8 +206,9 @@ func (r *returnLog) add(q *Queue, v visit) {
 	r.visits = append(r.visits, v)
 }
 
-// catchUp reads the return log, and queues the returned messages that c has passed for another
-// visit.
+// catchUp makes c examine again the messages that it has already passed and that have become
+// available since the last call, such as released ones. If c is too far behind to know which those
+// are, it restarts from the head of the queue.
 func (c *Consumer) catchUp() {
 	q, r := c.queue, c.queue.returnLog
 	if c.cursors == nil || c.Browse || c.returnsRead == r.end() {

@@ -13,7 +13,7 @@ type extras struct {
 	replaced   uint64      // the number of messages dequeued with the reason Replaced
 
 	sign    func(*Message) uint64 // computes a message's signature; see Queue.SetSigner
-	signers uint32                // counts the calls of SetSigner; a leaf's signatures are valid if block.signed is equal
+	signers uint32                // counts the calls of SetSigner; cached selector signatures of an earlier call are invalid
 }
 
 func (q *Queue) ensureExtras() *extras {
@@ -62,8 +62,8 @@ func (q *Queue) AnnotationSize() int64 {
 	return q.extras.annotationSize
 }
 
-// CountDroppedAnnotations counts a message that has not got or kept the annotations of an outcome,
-// and returns the new count.
+// CountDroppedAnnotations counts a message that has lost the message annotations which a consumer's
+// modified outcome asked to add, and returns the new count.
 func (q *Queue) CountDroppedAnnotations() uint64 {
 	q.ensureExtras().annotationsDropped++
 	return q.extras.annotationsDropped

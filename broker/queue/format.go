@@ -52,12 +52,13 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 // replicated templates.
 const recordPrefix = "$qd."
 
-// RecordVersion returns the version of the contents of one of the broker's records. It is
-// [format.First] for a record without a number, and for any other queue.
+// RecordVersion returns the format version of the contents of a record, an internal queue in which
+// the broker keeps its own state. It is [format.First] for a record without a number, and for any
+// other queue.
 //
-// A record has its version in Feed.Queue, which releases up to 0.4.0 preserve and ignore there. An
-// anchor needs its Feed for replication, so it has the key Version in the JSON text of its
-// template.
+// A record has its version in Feed.Queue, which releases up to 0.4.0 preserve and ignore there. The
+// queue that represents a replicated template needs its Feed for replication, so it has the key
+// Version in the JSON text of its template.
 func (d *Definition) RecordVersion() uint64 {
 	var content struct{ Version uint64 }
 	switch {

@@ -18,20 +18,22 @@ type group struct {
 	rank      rank      // the owner's precedence over consumers that resume after a lost link
 	unsettled int       // messages that the owner, or a previous one, has acquired
 	blocking  int       // messages that wait for redelivery, which the later ones must not overtake
-	closedAt  Seq       // the owner's latest message if that has closed the group, or 0
+	closedAt  Seq       // the owner's latest message if that is marked as the last of the group, or 0
 
-	firstSkipped, lastSkipped Seq // the range of messages that consumers have skipped since the group last opened; 0 = none
+	firstSkipped, lastSkipped Seq // the range of messages that consumers have skipped while the group was not available to them; 0 = none
 
 	older, newer *group // neighbours in the ring of idle groups; nil while the group has members
 }
 
-// A member is a message that counts in group.unsettled, group.blocking or both.
+// A member is a message that ties up its message group: it is unsettled at a consumer, or waits for
+// a delayed redelivery that later messages must not overtake, or both.
 type member struct {
 	group               *group
 	unsettled, blocking bool
 }
 
-// A groupTable holds the groups of a queue. Each has a member, or is one of the idle groups.
+// A groupTable holds the groups of a queue. Each has a message that is unsettled or waits for
+// redelivery, or else is idle: it only remembers its consumer.
 type groupTable struct {
 	byID    map[uint64]*group
 	members map[Seq]member
@@ -101,8 +103,9 @@ func (q *Queue) ensureGroup(id uint64) *group {
 	return g
 }
 
-// memberOf returns the state of a message of the group id, which the caller is about to make a
-// member.
+// memberOf returns the entry that says whether message s of the message group id is unsettled or
+// waits for redelivery. For a message without one, it returns a blank entry, which the caller must
+// fill in and store, and creates the group or takes it off the idle list.
 func (q *Queue) memberOf(s Seq, id uint64) member {
 	if q.groups != nil {
 		if m, ok := q.groups.members[s]; ok {
@@ -182,12 +185,14 @@ func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
 // nil.
 func (q *Queue) unblockGroup(s Seq) { q.uncountMember(s, false, true) }
 
-// leaveGroup takes a message out of its group, if it is a member. q.groups must not be nil.
+// leaveGroup stops counting message s as unsettled or as waiting for redelivery in its message
+// group, so that it no longer holds the group back. q.groups must not be nil.
 func (q *Queue) leaveGroup(s Seq) { q.uncountMember(s, true, true) }
 
 // uncountMember records that message s is no longer unsettled, no longer blocks its group, or both.
-// After its last unsettled message, a group loses its owner if it is closed or the owner is a
-// Relay. q.groups must not be nil, and may be nil afterwards.
+// After its last unsettled message, a group loses its owner if a message has marked the end of the
+// group, or the owner stands for changing clients ([Consumer.Relay]). q.groups must not be nil, and
+// may be nil afterwards.
 func (q *Queue) uncountMember(s Seq, settled, unblocked bool) {
 	t := q.groups
 	m := t.members[s]
@@ -234,8 +239,8 @@ func (q *Queue) makeIdle(g *group) {
 	}
 }
 
-// reopen puts the skipped messages of g into the return log, so that consumers see them again. It
-// does nothing while g admits no consumer.
+// reopen makes consumers examine again the messages of the message group g that they have skipped.
+// It does nothing while no consumer may get the group's messages.
 func (q *Queue) reopen(g *group) {
 	if g.firstSkipped != 0 && g.admits(g.owner) {
 		q.returnLog.add(q, visit{seq: g.firstSkipped, last: g.lastSkipped, group: g.id})

@@ -79,7 +79,7 @@ type block struct {
 	parent   *block
 	first    Seq                    // the lowest sequence number that the block covers
 	shift    uint8                  // a slot spans 1<<shift sequence numbers; 0 is a leaf
-	signed   uint32                 // the generation (extras.signers) of the selector signatures in labels
+	signed   uint32                 // the value of extras.signers when the selector signatures in labels were computed
 	has      [priorities + 2]uint64 // bitmaps of the slots with available messages, by priority, with any message, and with delayed ones
 	soonest  int64                  // no available message in the block expires earlier
 	nextWake int64                  // no delayed message in the block needs waking earlier
@@ -90,7 +90,7 @@ type block struct {
 	allocated uint64
 	entries   []entry
 	payloads  [][]byte // the payload of each entry; nil if no payload is in memory
-	labels    []label  // the labels of the first entries; the other entries have the zero label
+	labels    []label  // cached groups and selector signatures of the first entries; unknown for the rest
 	loaded    int      // number of payloads that are not nil
 	due       []int64  // due times, one for each bit that is set in has[delayedSet]
 }
@@ -125,8 +125,8 @@ func (b *block) remove(set int, s Seq) {
 	}
 }
 
-// noteExpiry lowers soonest, from b up to the root, for an available message that expires at the
-// given time.
+// noteExpiry records that an available message expires at the given time, by lowering the earliest
+// expiry time (soonest) of b and of the blocks above it.
 func (b *block) noteExpiry(at int64) {
 	for ; b != nil && at < b.soonest; b = b.parent {
 		b.soonest = at
@@ -155,12 +155,13 @@ func (b *block) next(set int, from Seq) (Seq, bool) {
 	return 0, false
 }
 
-// sparedFor is how long searches may skip an expired, possibly delivered message that
-// ExpiredUnlessSuspect has passed over, in milliseconds.
+// sparedFor is how long, in milliseconds, the search for expired messages may overlook one that
+// ExpiredUnlessSuspect has skipped because it may have been delivered on a lost link.
 const sparedFor = 100
 
-// findExpired returns an available message that has expired. If there is none, it makes soonest
-// exact again, since removing a message does not update it.
+// findExpired returns an available message that has expired. With sparesSuspects, it skips messages
+// that may have been delivered on a lost link. If it finds none, it recomputes soonest, since
+// removing a message does not update it.
 func (b *block) findExpired(now int64, sparesSuspects bool) (Seq, bool) {
 	if b.soonest > now {
 		return 0, false
@@ -212,7 +213,8 @@ func (x *index) nextWaiting(from Seq) (first Seq, ok bool) {
 	return first, ok
 }
 
-// searchRoot returns the block from which to search for a message.
+// searchRoot returns the block from which to search for message s: the leaf of the last insertion
+// if that covers s, and otherwise the root.
 func (x *index) searchRoot(s Seq) *block {
 	if x.recent != nil && x.recent.first == s&^(slots-1) {
 		return x.recent

@@ -3,16 +3,17 @@ package queue
 import "math/bits"
 
 // A label is what has been read from a message's payload, so that consumers can skip the message
-// without reading it again. A leaf has labels only once one of its messages has a group, or was
-// skipped by a consumer with masks. The zero value says that nothing is known.
+// without reading it again. It holds the message's group and a summary for selectors. A leaf has
+// labels only once one of its messages has a group, or was skipped by a consumer with
+// [Consumer.Masks]. The zero value says that nothing is known.
 type label struct {
 	group uint64 // the hash of the group-id; ignored once the entry has the flag noGroup
 	lacks uint64 // the complement of the payload's summary for selectors; see [Queue.SetSigner]
 }
 
-// SetSigner discards the signatures of the queue's messages, and sets the function that computes
-// new ones. A signature summarizes a payload for [Consumer.Masks]. The message is only valid during
-// the call.
+// SetSigner sets the function that computes a message's signature, a 64-bit summary of its payload
+// by which consumers with selectors skip the message without reading it (see [Consumer.Masks]). It
+// discards the existing signatures. The message is only valid during the call.
 func (q *Queue) SetSigner(sign func(*Message) uint64) {
 	q.ensureExtras().sign = sign
 	q.extras.signers++
@@ -80,7 +81,8 @@ func (q *Queue) sign(b *block, i int, s Seq) {
 	}
 }
 
-// isRuledOut reports whether the signature of a leaf's entry i shows that c does not match it.
+// isRuledOut reports whether the cached summary (signature) of a leaf's entry i proves that c's
+// selector does not match the message, so that its payload need not be read.
 func (c *Consumer) isRuledOut(b *block, i int) bool {
 	if c.Masks == nil || b.signed != c.queue.extras.signers {
 		return false
@@ -104,8 +106,9 @@ const (
 )
 
 // search returns the first available message of a priority, from s to last, for which stop is true.
-// Without one, it returns the position behind the last message that it has tested. stop must need
-// only labels, because a whole leaf counts as one skipped message.
+// Without one, it returns the position behind the last message that it has tested. The result is
+// paused when the work budget is used up (see [State.Tired]). stop must not read payloads, because
+// a whole leaf counts as one skipped message.
 func (q *Queue) search(priority int, s, last Seq, stop func(b *block, i int, s Seq) bool) (Seq, searchResult) {
 	for {
 		first, ok := q.index.next(priority, s)

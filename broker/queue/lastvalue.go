@@ -9,14 +9,16 @@ package queue
 // means that it has none.
 type Value [16]byte
 
-// lastValues is the index of a last-value queue.
+// lastValues is the index by which a last-value queue finds the message that a new one replaces: it
+// maps each value of the key property to the newest message with that value.
 type lastValues struct {
 	newest    map[Value]Seq
 	messages  map[Seq]valued // the messages whose value is known
 	unscanned Seq            // the first message that Scan has yet to read; 0 = none
 }
 
-// A valued is the entry of one message in lastValues.
+// A valued holds what a last-value queue knows about one message: the value of its key property,
+// and the older message that it has replaced.
 type valued struct {
 	value    Value
 	replaced Seq // the replaced message, which is the newest again if this one is withdrawn; 0 = none
@@ -27,7 +29,8 @@ func (q *Queue) KeepsLastValues() bool {
 	return q.Definition.LastValueKey != "" && q.Definition.Role == Live
 }
 
-// valueOf returns the value of a payload, which is zero unless the queue keeps last values.
+// valueOf returns the hash of a payload's last-value key property, by which a newer message
+// replaces an older one. It is zero unless q is a last-value queue.
 func (q *Queue) valueOf(payload []byte) Value {
 	if !q.KeepsLastValues() || q.state.ValueOf == nil {
 		return Value{}
@@ -35,7 +38,8 @@ func (q *Queue) valueOf(payload []byte) Value {
 	return q.state.ValueOf(payload, q.Definition)
 }
 
-// A sharedKey identifies the value that the copies of one published message have under a key.
+// A sharedKey is the key under which the hash of a published message's last-value property is
+// cached, so that it is computed once for all subscriptions that use the same property.
 type sharedKey struct {
 	shared   uint64
 	key      string
@@ -44,8 +48,9 @@ type sharedKey struct {
 
 const maxSharedValues = 1024
 
-// ValueOfNew returns the value of a message that is about to be proposed, which is zero unless the
-// queue keeps last values. It reads a payload once for all its copies, because that may be costly.
+// ValueOfNew returns the hash of the last-value key property of a message that is about to be
+// enqueued. It is zero unless q is a last-value queue. The payload of a published message is read
+// once for all subscriptions, because that may be costly.
 func (q *Queue) ValueOfNew(m *Message) Value {
 	if m.Shared == 0 || !q.KeepsLastValues() {
 		return q.valueOf(m.Payload)
@@ -76,8 +81,8 @@ func (q *Queue) ensureValues() *lastValues {
 	return q.extras.lastValues
 }
 
-// newestOf returns the message that has a value, and its size. It returns 0 if there is none, or
-// its Dequeue is proposed.
+// newestOf returns the message of a last-value queue whose key property has the value v, and its
+// size. It returns 0 if there is none, or its Dequeue is proposed.
 func (q *Queue) newestOf(v Value) (Seq, uint32) {
 	if x := q.values(); x != nil {
 		if s, ok := x.newest[v]; ok && !q.Leaving(s) {
@@ -89,8 +94,8 @@ func (q *Queue) newestOf(v Value) (Seq, uint32) {
 }
 
 // checkLimitsFor returns whether the queue has space for a message with the value v, once the
-// message that it replaces is removed. Until Scan has finished, it is unknown which message that
-// is, so the limits are doubled.
+// message that it replaces is removed. Until the values of all stored messages are read (see Scan),
+// it is unknown which message that is, so the limits are doubled.
 func (q *Queue) checkLimitsFor(v Value, size uint32) Verdict {
 	if d := q.Definition; q.HasUnscanned() && d.checkLimits(max(0, q.count-d.MaxCount), max(0, q.size-d.MaxSize), size) == OK {
 		return OK
@@ -119,8 +124,8 @@ func (q *Queue) Replaces(m *Message) (Message, bool) {
 	return q.Get(old)
 }
 
-// addValue records that message s has the value v. If another has it too, it returns the older one,
-// which the caller must remove. Otherwise it returns 0.
+// addValue records that the last-value key property of message s has the value v. If another has it
+// too, it returns the older one, which the caller must remove. Otherwise it returns 0.
 func (q *Queue) addValue(s Seq, v Value) (older Seq) {
 	x := q.ensureValues()
 	other := x.newest[v]
@@ -145,7 +150,8 @@ func (x *lastValues) forgetValue(s Seq, withdrawn bool) {
 	}
 }
 
-// scanFrom has the values of message s and the later ones read, if the queue keeps last values.
+// scanFrom schedules message s and the later ones for [Queue.Scan], which reads their last-value
+// key property to find replaced messages. It does nothing unless q is a last-value queue.
 func (q *Queue) scanFrom(s Seq) {
 	if !q.KeepsLastValues() {
 		return
@@ -165,16 +171,18 @@ func (q *Queue) resetValues() {
 	}
 }
 
-// HasUnscanned reports whether [Queue.Scan] has work to do. Until it is done, consumers might get a
-// message that a newer one replaces.
+// HasUnscanned reports whether a last-value queue has messages whose key property it has not read
+// yet, as after a restart. Until [Queue.Scan] has read them, consumers might get a message that a
+// newer one replaces.
 func (q *Queue) HasUnscanned() bool {
 	x := q.values()
 	return x != nil && x.unscanned != 0
 }
 
-// Scan reads the values of up to most messages, and calls remove for each message that a newer one
-// replaces. It stops early at a payload that is not in memory, and then reports that it is missing;
-// see [Queue.MissingForScan]. HasUnscanned must be true.
+// Scan builds the index of a last-value queue: it reads the key property of up to most messages,
+// and calls remove for each message that a newer one replaces. It stops early at a payload that is
+// not in memory, and then reports that it is missing; see [Queue.MissingForScan]. HasUnscanned must
+// be true.
 func (q *Queue) Scan(most int, remove func(Seq)) (scanned int, missing bool) {
 	x := q.values()
 	for ; scanned < most; scanned++ {
@@ -207,8 +215,8 @@ func (q *Queue) needsScan(s Seq) bool {
 	return !known && !q.Leaving(s)
 }
 
-// MissingForScan appends to b the messages, out of the next most, whose payloads [Queue.Scan] needs
-// from the store.
+// MissingForScan appends to b the messages, out of the next most, whose payloads must be loaded
+// from the store before [Queue.Scan] can read their last-value key property.
 func (q *Queue) MissingForScan(b []Seq, most int) []Seq {
 	for s, ok := q.From(q.values().unscanned); ok && most > 0; s, ok = q.From(s + 1) {
 		if blk, i := q.index.find(s); q.needsScan(s) && blk.lacksPayload(i) {

@@ -9,9 +9,10 @@ import (
 // that a message is about to be delivered.
 const MostOffered = 2048
 
-// Offers reports whether a consumer gets a message only after its [Offer] is applied. From then on,
-// the store records the message as possibly delivered, which is the correct state if another
-// cluster member has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver] withdraws the offer.
+// Offers reports whether the queue stores each delivery before the consumer gets the message, with
+// an [Offer] operation. From then on, the store has the message as possibly delivered, which is the
+// correct state if another cluster member has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver]
+// withdraws the offer.
 func (q *Queue) Offers() bool {
 	return q.state.Offers && q.Definition.Durable && q.Definition.Role == Live && !q.gone && q.Definition.Forward.To == ""
 }
@@ -46,7 +47,7 @@ func (q *Queue) pruneOffers() {
 // Unclaimed returns the messages that were offered (recorded as about to be delivered) and that no
 // consumer has acquired, and forgets them. It returns nil if the queue no longer uses offers. It
 // omits messages that may have been delivered earlier: they stay marked in any case, and must
-// remain available for a [Claim].
+// remain available for a consumer that resumes its lost link.
 func (q *Queue) Unclaimed() []Seq {
 	q.pruneOffers()
 	seqs := q.offers
@@ -88,8 +89,8 @@ func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaited != 0, c.p
 
 // Offer appends to b the offers (stored notices of an imminent delivery) of the next count messages
 // that c may take, without advancing c. It may stop early: after examining MostOffered messages, at
-// a payload that it needs and that is not in memory, or when the state is Tired. It always offers
-// the message that the last Next has found.
+// a payload that it needs and that is not in memory, or when the work budget for skipping messages
+// is used up. It always offers the message that the last Next has found.
 func (c *Consumer) Offer(b []Op, count int) []Op {
 	q, ahead := c.queue, &cursors{}
 	if c.cursors != nil {

@@ -24,7 +24,7 @@ const (
 	SetFlow                   // the new Stopped and StoppedCount
 	Remember                  // adds Message.Duplicate to the duplicate window
 	Advance                   // Seq: the next message gets a higher number
-	Offer                     // Seq, DeliveryCount plus 1, Suspect, Annotations: a Redeliver for stores only; see [Queue.Offers]
+	Offer                     // Seq, DeliveryCount plus 1, Suspect, Annotations: stores that the message is about to be delivered; see [Queue.Offers]
 )
 
 // Reason is why a message was dequeued.
@@ -86,9 +86,10 @@ type Message struct {
 // been delivered on a lost link, stops increasing. Reaching it has no other effect.
 const MaxSuspect = 3
 
-// Counts returns what a store or a replica keeps of the counts in a Redeliver or Offer. The low 32
-// bits, which are all that older releases read, have the delivery-count that consumers see. The
-// higher bits say how much of it is [Message.Suspect].
+// Counts packs the delivery counts of a Redeliver or Offer into the one number that a store or a
+// replica keeps. The low 32 bits, which are all that older releases read, have the delivery-count
+// that consumers see. The higher bits say how many of those are only possible deliveries on lost
+// links ([Message.Suspect]).
 func (op *Op) Counts() uint64 {
 	failed, suspect := op.DeliveryCount, op.Suspect
 	if op.Kind == Offer {
@@ -114,8 +115,8 @@ const (
 	GroupField                      // group-id
 )
 
-// A ReleaseRule says whether it is a failed delivery when a consumer releases a message that it has
-// released before.
+// A ReleaseRule says whether a consumer's repeated release of the same message counts as a failed
+// delivery, towards the queue's delivery limit and redelivery delay.
 type ReleaseRule uint8
 
 // The rules.
@@ -133,9 +134,9 @@ type Definition struct {
 	Name    string
 	Durable bool // the queue's messages survive a restart; a crash may lose the latest transient ones
 
-	// Claims, in a Copy, means that the replica has requested the handover of its queue. In a Live
-	// queue, it means that the queue became live through such a handover, and so has all the
-	// source's messages.
+	// Claims, in a replica, means that the replica has asked its source at another site to hand the
+	// queue over. In a live queue, it means that the queue became live through such a handover, and
+	// so has all the source's messages.
 	Claims bool `json:",omitempty"`
 
 	AckTimeout           uint32 `json:",omitzero" since:"4"` // milliseconds that a consumer may take for a message; 0 = no limit
@@ -174,14 +175,15 @@ type Definition struct {
 	Events Events `json:",omitempty"` // the changes that are replicated
 	Feed   Feed   `json:",omitzero"`
 	Bridge Bridge `json:",omitzero"`           // a replication bridge's settings; only for the role Bridging
-	Access Access `json:",omitzero" since:"2"` // which bridge may read the replication log; only for the role Log
+	Access Access `json:",omitzero" since:"2"` // which remote site may read the replication log; only for the role Log
 
-	// Missing and Until bound the sequence numbers [Missing, Until) that a sync has yet to bring
-	// from the source; both 0 = none. A replica that was promoted without a handover keeps in
-	// Missing where a sync that it has not heard of must start. In a Log, Until is 1 while a sync
-	// is being written.
+	// Missing and Until bound the sequence numbers [Missing, Until) that a sync, a copy of the
+	// queue's contents from the source site, has yet to bring; both 0 = none. A replica that was
+	// promoted without a handover keeps in Missing where a sync that it has not heard of must
+	// start. In a replication log, Until is 1 while a sync is being written.
 	Missing, Until Seq `json:",omitempty"`
-	// Came lists the ranges within [Missing, Until) that a sync must skip. For a Counting queue,
+	// Came lists the ranges within [Missing, Until) that must be skipped when the queue's contents
+	// are copied from the source site. For the internal queue that counts replicated enqueues,
 	// these are the messages that have already arrived between two gaps. For a promoted queue, they
 	// are the messages that it had at its promotion; nil = unknown, so it accepts none from the
 	// sync. It is a pointer so that definitions can be compared with ==.

@@ -10,10 +10,11 @@ func (g *Budget) issued() int64 { return g.reserved - g.revoked }
 // HasIssued reports whether a sender holds credit.
 func (g *Budget) HasIssued() bool { return g.issued() > 0 }
 
-// balanceOvercommitted issues and revokes credit for a budget with Overcommit whose queue is not
-// stopped. Active senders share the free space equally, regardless of the credit that other senders
-// hold. Any other sender gets a share of the space that no credit covers yet. Each gets at least
-// one credit while the queue has space.
+// balanceOvercommitted issues and revokes credit when the senders together may hold more credit
+// than the queue has space (Overcommit), and flow control has not stopped them. Active senders
+// share the free space equally, regardless of the credit that other senders hold. Any other sender
+// gets a share of the space that no credit covers yet. Each gets at least one credit while the
+// queue has space.
 func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 	g.full = room <= 0
 	if now-g.lastIdleCheck >= idleCreditTimeout {
@@ -38,7 +39,8 @@ func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 	return b
 }
 
-// ignoresSpace reports whether the credit of s is independent of the queue's free space.
+// ignoresSpace reports whether s gets credit even while the queue is full, because its messages are
+// then refused instead of waiting for space.
 func (g *Budget) ignoresSpace(s *Sender) bool { return g.HardLimit && s.Refusable }
 
 // trimIdle reduces the credit of idle senders: to none at a full queue, or to one if the credit

@@ -67,8 +67,8 @@ type Stats struct {
 	FlowStoppedCount uint64
 	Oldest           int64 // arrival time of the first message; 0 if the queue is empty
 
-	AnnotationsDropped uint64 // messages that lost the annotations of an outcome; see [Queue.CountDroppedAnnotations]
-	Replaced           uint64 // messages dequeued with the reason Replaced, which Dequeued omits
+	AnnotationsDropped uint64 // messages that lost the annotations of a modified outcome; see [Queue.CountDroppedAnnotations]
+	Replaced           uint64 // messages that newer ones replaced in a last-value queue; Dequeued omits them
 }
 
 // counters are the fields of [Stats] that a queue does not have elsewhere.
@@ -101,8 +101,9 @@ func (q *Queue) Stats() Stats {
 // Available returns how many messages are neither acquired by a consumer nor delayed.
 func (q *Queue) Available() int64 { return max(0, q.count-q.stats.Acquired-q.stats.Scheduled) }
 
-// Turnover returns how many messages have entered the queue, including proposed ones, and how many
-// have a Dequeue that is not applied yet.
+// Turnover returns two counts for checking that every message is accounted for: how many have ever
+// entered the queue, including those not committed yet, and how many are being removed but are not
+// committed yet.
 func (q *Queue) Turnover() (inserted, leaving int64) { return q.inserted, q.leaving }
 
 // Unsettled returns how many of the acquired messages are neither being dequeued nor held by the
@@ -346,9 +347,10 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 	return append(b, op), false
 }
 
-// Postpone appends the operation that delays an acquired message as after the given number of
-// failed deliveries. If failed is set, it counts one, even beyond the delivery limit. now is in
-// Unix milliseconds. It appends nothing if the message is gone.
+// Postpone appends the operation that gives an acquired message the queue's redelivery delay for
+// the given number of failures, instead of for its own delivery count. If failed is set, it counts
+// a failed delivery, even beyond the delivery limit. now is in Unix milliseconds. It appends
+// nothing if the message is gone.
 func (q *Queue) Postpone(b []Op, s Seq, failed bool, failures uint32, now int64) []Op {
 	ops, _ := q.Modify(b, s, false, nil)
 	if len(ops) == len(b) {

@@ -5,15 +5,20 @@ type Role uint8
 
 // The roles. Clients may send to and receive from a Live queue; any other they may at most browse.
 const (
-	Live     Role = iota
-	Copy          // a replica of the queue with the same name at another site
-	Former        // it was Live until it was handed over to a replica at another site
-	Log           // a replication log: it holds the events of other queues, for one bridge
-	Bridging      // it has no messages; its sequence number is that of the last event that a bridge has applied
-	Counting      // a record of the broker; for a bridge, its sequence number is that of the last message brought for one queue
+	Live   Role = iota
+	Copy        // a replica of the queue with the same name at another site
+	Former      // it was Live until it was handed over to a replica at another site
+	Log         // a replication log: it holds the changes of other queues until one remote site has fetched them
+	// Bridging holds the state of a bridge, which fetches another site's replication log. It has no
+	// messages; its sequence number is that of the last event that the bridge has applied.
+	Bridging
+	// Counting is an internal queue in which the broker keeps its own state. For a replication
+	// bridge, its sequence number is that of the last message received for one queue.
+	Counting
 )
 
-// Elsewhere reports whether the queue is live at another site.
+// Elsewhere reports whether clients use the queue at another site: this one is a replica, or was
+// handed over to one.
 func (r Role) Elsewhere() bool { return r == Copy || r == Former }
 
 // Events selects which changes of a queue are replicated.
@@ -26,34 +31,37 @@ const (
 	AllEvents        // all changes: the replica mirrors the queue
 )
 
-// A Feed identifies the source queue, and its log, whose sequence numbers a replicated queue uses.
-// In a Log, Origin is the log's own random id. For one of the broker's records, see
+// A Feed identifies the source of a replicated queue: the queue at another site whose sequence
+// numbers it uses, and the replication log through which the changes arrive. In a replication log,
+// Origin is the log's own random id. For the broker's internal queues, see
 // [Definition.RecordVersion].
 type Feed struct {
-	Bridge string // name of the Bridging queue; it is kept when a replica becomes Live
+	Bridge string // name of the bridge that fetches the changes; it is kept when a replica becomes Live
 	Origin string
 	Queue  ID
 }
 
-// A Bridge is the configuration and position of a bridge, which fetches the events of a log at
-// another site.
+// A Bridge is the configuration and position of a bridge, which fetches the changes (events) in
+// another site's replication log and applies them to the replicas here.
 type Bridge struct {
 	Source    string // address of the log
 	Connector string // the connector that leads to the log; "" = the log is in this router network
 	Ack       int    // how many events are settled together
 	OnGap     OnGap
 	Sync      bool   // also copy the messages that the queues already have when the bridge starts
-	Behind    Seq    // this queue's sequence number minus the log's
+	Behind    Seq    // added to an event's sequence number in the log to get the bridge's own number for it
 	Run       uint32 // the id of the source process that wrote the last applied event; 0 = unknown
 }
 
-// Access names the bridge that may use a Log. With the zero value, any peer may.
+// Access restricts which remote site may read a replication log, by the user and the routers of
+// that site's bridge. With the zero value, any peer may.
 type Access struct {
 	User    string // the user that the bridge's connector authenticates as
 	Routers string // ids of the routers whose brokers may host the bridge, separated by commas
 }
 
-// OnGap says what a bridge does when events are missing.
+// OnGap says what a replication bridge does when changes are missing from the sequence that it
+// receives from the other site.
 type OnGap uint8
 
 // The gap policies.
@@ -172,8 +180,8 @@ func (q *Queue) RecordSuspects(b []Op) []Op {
 	return b
 }
 
-// Claim sets [Definition.Claims], which says that a replica has asked to take over from its source,
-// and, if that is a change, appends the operations that record it.
+// Claim records whether this replica has asked its source to hand the queue over
+// ([Definition.Claims]). It appends operations to b only if that is a change.
 func (q *Queue) Claim(b []Op, claims bool) []Op {
 	if d := *q.Definition; d.Claims != claims {
 		d.Claims = claims

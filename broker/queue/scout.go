@@ -10,9 +10,10 @@ import "slices"
 // selector.
 const maxCopiedVisits = 128
 
-// Follow moves c to the position of scout, if that is further and passes no message that c may
-// take. scout must have the same Match, and may be nil or detached. Follow returns the scout for
-// the next call.
+// Follow saves c from testing messages that scout, another consumer with the same selector, has
+// already skipped. It moves c to the position of scout, if that is further and passes no message
+// that c may take. scout may be nil or detached. Follow returns the consumer to pass as scout next
+// time.
 func (c *Consumer) Follow(scout *Consumer) *Consumer {
 	switch {
 	case scout == nil || scout == c || scout.cursors == nil || scout.HasExclusions():

@@ -18,8 +18,8 @@ type State struct {
 	// there are queues.
 	Memory int64
 
-	// Patience is a work budget: how many messages consumers may skip between two calls of Refresh;
-	// 0 = no limit. See Tired.
+	// Patience bounds the work of searching for messages that consumers want: how many messages
+	// they may skip between two calls of Refresh; 0 = no limit. See Tired.
 	Patience int
 
 	// Offers makes durable queues record each delivery before the consumer gets it. See
@@ -30,8 +30,8 @@ type State struct {
 	// With nil there are no groups.
 	GroupOf func(payload []byte) uint64
 
-	// ValueOf returns the value that a payload has in a queue with that definition. With nil there
-	// are no last-value queues.
+	// ValueOf returns the hash of a payload's last-value key property, which d names; a message
+	// replaces an older one with the same hash. With nil there are no last-value queues.
 	ValueOf func(payload []byte, d *Definition) Value
 
 	sharedValues map[sharedKey]Value // caches the results of Queue.ValueOfNew for the copies of a published message
@@ -46,14 +46,17 @@ type State struct {
 	sorted   []*Queue // the queues, sorted by name; nil if it has to be rebuilt
 }
 
-// Refresh resets the count of messages that consumers have skipped.
+// Refresh renews the work budget for skipping messages (see [State.Patience]), so that consumers
+// that had used it up can continue to search.
 func (s *State) Refresh() { s.skipped = 0 }
 
-// Spend counts the work of a [Consumer.Match] as if consumers had skipped that many messages.
+// Spend charges the cost of an expensive [Consumer.Match] to the work budget (see
+// [State.Patience]), as if consumers had skipped that many messages.
 func (s *State) Spend(messages int) { s.skipped += messages }
 
-// Tired reports whether consumers have skipped Patience messages. [Consumer.Next] then finds
-// nothing until the next Refresh.
+// Tired reports whether consumers have used up their work budget, by skipping Patience messages
+// that they did not want. [Consumer.Next] then finds nothing until the next Refresh, so that a long
+// search does not block the caller.
 func (s *State) Tired() bool { return s.Patience > 0 && s.skipped >= s.Patience }
 
 // Queue returns the queue of that name, or nil.

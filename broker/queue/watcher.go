@@ -1,8 +1,7 @@
 package queue
 
-// A Watcher sees each message that becomes available, on behalf of consumers that are
-// [Consumer.Exhausted] and are not asked again until there may be a message for them. A queue has
-// at most one.
+// A Watcher sees each message that becomes available in a queue, so that the caller can wake only
+// the idle consumers that may want it, instead of asking all of them. A queue has at most one.
 type Watcher struct{ c Consumer }
 
 // Watch returns a watcher for the messages that become available from now on. The caller must close
@@ -27,7 +26,8 @@ func (w *Watcher) Close() {
 // Next returns the next newly available message or, if its group has an owner, that consumer
 // instead. It skips a message whose group currently admits no consumer, and returns it once the
 // group reopens. The message has its payload if needsPayload is set. ok is false if there is no
-// message, if the state is Tired, or if a payload is missing (see Missing).
+// message, if the work budget is used up (see [State.Tired]), or if a payload is missing (see
+// Missing).
 func (w *Watcher) Next(needsPayload bool) (m Message, owner *Consumer, ok bool) {
 	c, q := &w.c, w.c.queue
 	if c.exhausted = q.gone; q.gone {

@@ -76,7 +76,8 @@ func (r *reader) message(m *queue.Message) queue.Seq {
 	return seq
 }
 
-// A record is one decoded change in an event.
+// A record is one decoded change to a replicated queue, such as a new definition, a run of enqueues
+// or a range of dequeues.
 type record struct {
 	kind        recordKind
 	flags       byte
@@ -90,7 +91,8 @@ type record struct {
 	first, end  int // its range in Batch.messages
 }
 
-// A Batch holds the decoded records of the events of one source batch.
+// A Batch holds the decoded changes that one batch of queue operations made at the replication
+// source. They may arrive in several events, and a [Follower] applies them together.
 type Batch struct {
 	records     []record
 	messages    []queue.Message

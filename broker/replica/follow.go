@@ -8,7 +8,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A Follower turns the events that one bridge receives into operations on the queues of State.
+// A Follower applies the changes that one bridge, the receiving end of replication, fetches from
+// another site. It turns them into operations on the local queues in State.
 type Follower struct {
 	State  *queue.State
 	Bridge *queue.Queue // the queue that holds the bridge's settings and position
@@ -29,9 +30,9 @@ type Follower struct {
 	// Needs reports that a queue needs a sync (a copy of its contents from the source), and the
 	// source has not announced one.
 	Needs bool
-	// Lacks reports that the bridge must ask the source for its definitions. Either messages have
-	// arrived for an unknown queue, or a replica has finished its sync and its queue may have been
-	// handed over meanwhile.
+	// Lacks reports that the bridge must ask the source site for its queue definitions. Either
+	// messages have arrived for an unknown queue, or a replica has received its queue's full
+	// contents and the queue may have been handed over meanwhile.
 	Lacks bool
 	// Synced reports that the source has started to send the contents of a queue.
 	Synced              bool
@@ -45,7 +46,7 @@ type Follower struct {
 }
 
 // Families tells a [Follower] about the queues that move between sites together: a topic with its
-// subscriptions, and the anchor of a template with its queues.
+// subscriptions, and a template's queues with the anchor, the queue that represents the template.
 type Families interface {
 	// HasParent reports whether a queue moves between sites with a parent: a topic or a template's
 	// anchor queue. Inherits reports whether the parent is live at this site because it was
@@ -67,9 +68,9 @@ func (f *Follower) isRival(q *queue.Queue) bool {
 	return f.Families != nil && f.Families.IsAnchor(d) && d.Role == queue.Live && d.Feed.Bridge != f.bridgeName()
 }
 
-// isLatecomer reports whether r defines a queue that this site did not have when the queue's family
-// (see [Families]) was promoted here. q is the queue of the same name that this site has created
-// since, or nil.
+// isLatecomer reports whether r defines a queue that this site did not have when the queue's topic
+// or template was promoted (made live) here. q is the queue of the same name that this site has
+// created since, or nil.
 func (f *Follower) isLatecomer(q *queue.Queue, r *record) bool {
 	if f.Families == nil || !f.Families.Inherits(r.definition) {
 		return false
@@ -79,14 +80,15 @@ func (f *Follower) isLatecomer(q *queue.Queue, r *record) bool {
 
 func (f *Follower) bridgeName() string { return f.Bridge.Definition.Name }
 
-// counterName returns the name of the Counting queue that tracks the messages that the bridge has
-// brought for a queue.
+// counterName returns the name of the internal queue that records the last message received for the
+// named queue, to detect duplicates when only enqueues are replicated.
 func (f *Follower) counterName(name string) string { return "\x00" + f.bridgeName() + "/" + name }
 
 // FeedsEnqueues reports whether the bridge has been told to replicate only the enqueues of a queue.
 func (f *Follower) FeedsEnqueues(name string) bool { return f.State.Queue(f.counterName(name)) != nil }
 
-// Fits returns why a batch cannot be applied now, or nil. The caller may try again later.
+// Fits returns why a batch of replicated changes cannot be applied now, or nil. For example, a
+// local queue is full, or is live at both sites. The caller may try again later.
 func (f *Follower) Fits(b *Batch) error {
 	for i := range b.records {
 		r := &b.records[i]
@@ -224,7 +226,7 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 // A target is the local queue that a record applies to.
 type target struct {
 	q       *queue.Queue
-	counter *queue.Queue // q's Counting queue if only enqueues are replicated to q; otherwise nil
+	counter *queue.Queue // tracks the last message received, if only enqueues are replicated to q; otherwise nil
 }
 
 // findTarget returns the local queue to which replicated changes of the named queue apply. origin
@@ -319,8 +321,8 @@ func (f *Follower) markStale(ops []queue.Op, q *queue.Queue, events queue.Events
 	return ops
 }
 
-// applyEnqueueOnly applies a record to a queue that receives only enqueues. Its Counting queue
-// filters out duplicates.
+// applyEnqueueOnly applies a replicated change to a live queue that receives only the source's
+// enqueues. It drops duplicates by their sequence numbers at the source, which to.counter tracks.
 func (f *Follower) applyEnqueueOnly(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
 	had := to.counter.Definition
 	if r.kind == kindContents && r.seq > had.Missing {
@@ -353,9 +355,10 @@ func (f *Follower) applyEnqueueOnly(ops []queue.Op, to target, r *record, b *Bat
 	return ops
 }
 
-// countArrival advances the Counting queue to seq, the message that an event has just brought, and
-// adjusts the range that a sync has yet to bring. The range ends at seq, because events bring all
-// later messages. It grows to cover the messages lost in a gap, unless the bridge skips gaps.
+// countArrival records in count, the internal queue that tracks replicated enqueues, that message
+// seq has arrived. It adjusts the range of messages that must still be copied from the source. The
+// range ends at seq, because events bring all later messages. It grows to cover the messages lost
+// in a gap, unless the bridge skips gaps.
 func (f *Follower) countArrival(ops []queue.Op, count *queue.Queue, seq queue.Seq) []queue.Op {
 	had, next, b := count.Definition, count.Next(), &f.Bridge.Definition.Bridge
 	switch {
@@ -367,7 +370,8 @@ func (f *Follower) countArrival(ops []queue.Op, count *queue.Queue, seq queue.Se
 	return count.Advance(ops, seq)
 }
 
-// setMissing appends the operation that sets the range of messages that a sync has yet to bring.
+// setMissing appends the operation that records [from, until) as the messages that must still be
+// copied from the source site.
 func setMissing(ops []queue.Op, q *queue.Queue, from, until queue.Seq) []queue.Op {
 	d := *q.Definition
 	d.Missing, d.Until = from, until
@@ -378,8 +382,8 @@ func setMissing(ops []queue.Op, q *queue.Queue, from, until queue.Seq) []queue.O
 	return ops
 }
 
-// extendMissing adds the messages from the last counted one up to until to the range that a sync
-// has yet to bring.
+// extendMissing adds the messages between the last one received and until to the range that must
+// still be copied from the source site. count is the internal queue that tracks that range.
 func extendMissing(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.Op {
 	d, next := *count.Definition, count.Next()
 	switch {
@@ -399,7 +403,8 @@ func extendMissing(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.
 	return ops
 }
 
-// isMissing reports whether message s is among those that a sync has yet to bring.
+// isMissing reports whether message s is among those that must still be copied from the source
+// site.
 func isMissing(d *queue.Definition, s queue.Seq) bool {
 	return d.Missing <= s && s < d.Until &&
 		(d.Came == nil || !slices.ContainsFunc(*d.Came, func(c [2]queue.Seq) bool { return c[0] <= s && s < c[1] }))
@@ -526,8 +531,9 @@ func withSourceSettings(d queue.Definition, theirs *queue.Definition) queue.Defi
 	return n
 }
 
-// missingRange returns the range, starting at from, that a sync has to bring for the queue that r
-// defines; 0, 0 if there is none. It sets Needs if the source has not announced that sync.
+// missingRange returns the range of sequence numbers, starting at from, that must be copied from
+// the source for the queue that r defines; 0, 0 if there is none. It sets Needs if the source has
+// not announced that it sends them.
 func (f *Follower) missingRange(r *record, from queue.Seq) (queue.Seq, queue.Seq) {
 	if r.flags&flagEmpty != 0 || (!f.Bridge.Definition.Bridge.Sync && r.flags&flagContentsFollow == 0) || from >= r.seq {
 		return 0, 0

@@ -16,9 +16,9 @@ func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 	return d.Role == queue.Live && d.Events == queue.AllEvents && d.Feed == feed && q.Succeeds(r.seq)
 }
 
-// completePromoted applies a contents record of a sync to a queue that was promoted and no longer
-// follows the source. The queue takes only the messages that it has never had. If the queue has
-// since been handed back, it passes them on as replication events.
+// completePromoted applies a part of the source queue's contents to a former replica that was
+// promoted and no longer follows the source. The queue takes only the messages that it has never
+// had. If the queue has since been handed back, it passes them on as replication events.
 func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
 	d := q.Definition
 	if d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
@@ -35,10 +35,11 @@ func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []que
 	return setMissing(ops, q, r.to, d.Until)
 }
 
-// adoptLatecomer makes the live queue q accept the messages of the queue that r defines, which has
-// the same name at the formerly live site. It does so only if that site had just created the queue
-// or turned its replication on. An older queue is ignored: if this site lacks it or has created it
-// again, it was deleted here after the promotion.
+// adoptLatecomer handles a queue that the formerly live site defines in r after its topic or
+// template was promoted here: it makes q, the live queue of the same name, accept that queue's
+// messages. It does so only if that site had just created the queue or turned its replication on.
+// An older queue is ignored: if this site lacks it or has created it again, it was deleted here
+// after the promotion.
 func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, feed queue.Feed) []queue.Op {
 	if !r.isNew() || !q.Succeeds(r.seq) || q.Definition.Subscription != r.definition.Subscription {
 		return ops

@@ -12,7 +12,8 @@ import (
 // forward a message of that size in one piece.
 const maxEventBytes = 96 << 10
 
-// A Recorder encodes operations as the records of events.
+// A Recorder encodes the operations on replicated queues at the source site, as the contents of the
+// events that other sites fetch from the replication log.
 type Recorder struct {
 	parts     [][]byte  // the records of each finished event
 	b         []byte    // the records of the current event

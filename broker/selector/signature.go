@@ -12,8 +12,9 @@ const (
 	bitsPerTerm = 8  // most bits that one value sets in a signature
 	maxMasks    = 16 // most alternative bit patterns that one selector may look for in a signature
 
-	// maxSignedName is the longest identifier, in bytes, that a Signer uses. The Signer keeps a
-	// name after its selector is gone, when the name's memory is no longer accounted for.
+	// maxSignedName is the longest property name, in bytes, whose value a Signer includes in its
+	// summary of a message. The Signer keeps a name after its selector is gone, when the name's
+	// memory is no longer accounted for.
 	maxSignedName = 256
 )
 
@@ -48,9 +49,10 @@ func maskOf(t termindex.Term) (mask uint64) {
 	return mask
 }
 
-// Add registers a selector and returns its masks. The selector can match a message only if the
-// message's signature has all the bits of at least one mask. There are no masks if signatures
-// cannot rule out any message for the selector. The masks are valid until release is called.
+// Add registers a selector and returns masks by which it can skip messages without reading them.
+// The selector can match a message only if the message's signature, the Bloom filter from Sign, has
+// all the bits of at least one mask. There are no masks if signatures cannot rule out any message
+// for the selector. The masks are valid until release is called.
 //
 // changed reports that earlier signatures are no longer valid, because they lack an identifier that
 // was added. Identifiers are kept after their release, for the next selector of the same form.

@@ -34,12 +34,14 @@ func (s *Selector) clauses(n *node) [][]equality {
 	return nil
 }
 
-// maxAlternatives bounds the clauses of an OR, which may each repeat the equalities of one side.
+// maxAlternatives bounds how many clauses (lists of equalities of which one must hold) are derived
+// from an OR for indexing, because each may repeat the equalities of one operand.
 const maxAlternatives = 4
 
-// eitherOf returns the clauses of an OR, given the clauses of its two operands. The result holds
-// whenever all of left or all of right holds. It pairs the operands' last clauses by position,
-// because the alternatives of a selector usually have the same form. It may modify left and right.
+// eitherOf returns the clauses (lists of equalities of which one must hold) that an OR requires,
+// given those of its two operands. The result holds whenever all of left or all of right holds. It
+// pairs the operands' last clauses by position, because the alternatives of a selector usually have
+// the same form. It may modify left and right.
 func eitherOf(left, right [][]equality) [][]equality {
 	if len(left) == 0 || len(right) == 0 {
 		return nil
@@ -141,8 +143,8 @@ func (w *vocabulary) count(id *identifier, n int) {
 	}
 }
 
-// read reads a queued message into m, and appends the terms that it has for the vocabulary's
-// identifiers.
+// read reads a queued message into m, and appends an index key (a hash of name and value) for each
+// field or property in use that the message has.
 func (w *vocabulary) read(terms []termindex.Term, m *Message, payload []byte, deliveryCount uint32, expires int64, maxSteps int) []termindex.Term {
 	*m = Message{deliveryCount: deliveryCount, expires: amqp.Some(expires)}
 	depth := amqp.DepthProperties

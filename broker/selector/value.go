@@ -13,7 +13,7 @@ import (
 type value struct {
 	kind    kind
 	truth   bool
-	isID    bool // the text is a string id, which has several spellings
+	isID    bool // the text is a message or correlation id, which matches with or without Qpid JMS's prefix
 	integer int64
 	real    float64
 	text    []byte
