@@ -85,8 +85,8 @@ func (s *Store) checkpointForBackup(ctx context.Context) error {
 // count as resident memory.
 const backupReleaseEvery = 64 << 20
 
-// copy writes the header, the records of b's transaction and a summary to b.out. It omits summary
-// buckets and all meta keys except the format. The caller holds b.mu.
+// copy writes the header, the records of b's transaction and a summary to b.out. It omits the
+// buckets that only speed up Load, and all meta keys except the format. The caller holds b.mu.
 func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	if h.StoreVersion, err = fileVersion(b.tx.Bucket(bucketMeta).Get(keyFormat)); err != nil {
 		return err
@@ -126,8 +126,8 @@ func (b *backup) Write(chunk []byte) (int, error) {
 	return n, errors.Join(err, b.cancelled)
 }
 
-// A recordCounter builds the summary of a backup. It relies on the order of the buckets, in which
-// pieces precede messages.
+// A recordCounter counts the queues, messages and damaged records of a backup. It relies on the
+// order of the buckets, in which the pieces of large payloads precede their messages.
 type recordCounter struct {
 	backupfile.Summary
 	pieces pieceBalance
@@ -155,8 +155,8 @@ func (c *recordCounter) count(bucket, key, record []byte, internal bool) {
 	}
 }
 
-// isBookkeeping reports whether a queue is hidden from operators, like the commit journal and the
-// state of a bridge.
+// isBookkeeping reports whether a queue holds only the broker's internal state, such as the commit
+// journal or a replication bridge's position. Such a queue is hidden from operators.
 func isBookkeeping(d *queue.Definition) bool {
 	return d.Role == queue.Bridging || d.Role == queue.Counting
 }

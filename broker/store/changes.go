@@ -82,7 +82,8 @@ func (c *queueChanges) remove(seq queue.Seq) bool {
 	return true
 }
 
-// setChange records the journal offset of a message's latest change frame.
+// setChange records the journal offset of the latest update to a message's delivery-count and
+// annotations.
 func (c *queueChanges) setChange(seq queue.Seq, at int64) {
 	if c.changed == nil {
 		c.changed = map[queue.Seq]int64{}

@@ -54,7 +54,8 @@ func (b pieceBalance) need(m messageRef, record []byte) (missing bool) {
 	return missing
 }
 
-// A bucketCheck is what a fileCheck has found in one bucket.
+// A bucketCheck holds what is needed to verify that no message of a bucket is missing: the sum of
+// hashes that the bucket stores (sequence), and the sum computed from the records found (digest).
 type bucketCheck struct {
 	name             []byte
 	sequence, digest uint64

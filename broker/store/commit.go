@@ -16,7 +16,7 @@ type committer struct {
 	queues map[queue.ID]*queueRecord // the same map as Store.queues
 	failed error                     // the first disk error
 
-	salt   uint64   // random; identifies the commits that belong to this file
+	salt   uint64   // random id of queues.db, repeated in each commit to tell it from another store's
 	salted bool     // the file had a random id (salt) when it was opened
 	state  runState // whether the store had been closed cleanly, as read when the file was opened
 	number uint64   // number of the last commit
@@ -201,8 +201,8 @@ func (c *committer) commit(batches []batch) error {
 	return s.opt.Fault(StepDone)
 }
 
-// spillSize is how much of a commit is buffered, so that a large message or transaction is not
-// copied whole.
+// spillSize is how many bytes of a commit are buffered before they are written to the journal, so
+// that a large message or transaction is not copied whole.
 const spillSize = 1 << 20
 
 // spill writes b to the journal if it is large, and returns the buffer for what follows. The caller
@@ -282,8 +282,8 @@ func (c *committer) sync() error {
 	return nil
 }
 
-// appendTracked appends the frames of op to b and tracks their effect. It skips operations on
-// queues that are not durable.
+// appendTracked encodes op into b for the journal, and records its effect in the changes that the
+// next flush writes to queues.db. It skips operations on queues that are not durable.
 func (c *committer) appendTracked(b []byte, op *queue.Op) []byte {
 	q := c.queues[op.Queue]
 	if q == nil && op.Queue != payloadQueue && (op.Kind != queue.Declare || !op.Definition.Durable) {
@@ -322,9 +322,10 @@ func (c *committer) appendTrackedQueue(b []byte, id queue.ID, q *queueRecord) []
 	return b
 }
 
-// trackAppended calls trackFrame for a frame that was just appended. b is the buffer before the
-// append, and longer is the buffer after it. Only the first new frame is tracked, because any
-// further frames are pieces of the same message. It returns longer.
+// trackAppended records the effect of a journal frame that was just appended, for the next flush to
+// queues.db; see trackFrame. b is the buffer before the append, and longer is the buffer after it.
+// Only the first new frame is tracked, because any further frames are pieces of the same message.
+// It returns longer.
 func (c *committer) trackAppended(b, longer []byte) []byte {
 	if len(longer) == len(b) {
 		return longer

@@ -100,8 +100,8 @@ func (c *committer) checkpoint(done func(error)) {
 	c.checkpoints = append(c.checkpoints, done)
 }
 
-// captureQueues adds the current record of each changed queue to a journal's changes, before they
-// are flushed. It also updates the record's last sequence number in c.queues.
+// captureQueues adds the current definition and state of each changed queue to a journal's changes,
+// before they are flushed. It also updates the record's last sequence number in c.queues.
 func (c *committer) captureQueues(all journalChanges) {
 	for id, qc := range all {
 		if before := c.queues[id]; before != nil {

@@ -31,7 +31,8 @@ var (
 	errYielded     = errors.New("senders may need the disk space")
 )
 
-// A finishAttempt is the last step of a compaction.
+// A finishAttempt is one try at the last step of a compaction, which replaces queues.db with its
+// compacted copy. Flushes pause briefly meanwhile, so that the copy can catch up.
 type finishAttempt struct {
 	pause time.Duration // how long a flush waits for the attempt to end
 	ended chan struct{}
@@ -87,8 +88,8 @@ func (s *Store) yields(available int64) bool {
 	return true
 }
 
-// copyIsSmall reports whether a compacted copy fits into a part of the space that the file has
-// reserved.
+// copyIsSmall reports whether the data in use takes at most a quarter of the space that is
+// preallocated for queues.db, so that a compacted copy fits even on a full disk.
 func (s *Store) copyIsSmall() bool { return s.file.live.Load() <= s.fileReserve()/4 }
 
 // compactedSize is an upper estimate of the space that a copy of live bytes needs while it is
@@ -182,8 +183,8 @@ func (s *Store) isPinned() bool {
 	return false
 }
 
-// flushPause returns how long a flush waits for the next attempt to replace the file. It doubles
-// with every second attempt.
+// flushPause returns how long writes to queues.db pause during the next attempt to replace it with
+// the compacted copy, so that the copy can catch up. It doubles with every second attempt.
 func (c *compactedCopy) flushPause() time.Duration { return finishPause << (c.overtaken / 2) }
 
 // finishCopy brings a complete copy up to date, and makes it the file unless a flush or a long read

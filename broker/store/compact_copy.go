@@ -85,7 +85,7 @@ type compactedCopy struct {
 	bucket, key []byte // the position: the first record that is not copied; a nil key is the start of the bucket
 	complete    bool   // all records have been copied
 	replaced    bool   // the copy has become the file, and boltFile is the former one
-	overtaken   int    // attempts to replace the file that came too late
+	overtaken   int    // attempts to replace the file that failed because a flush or a long read intervened
 }
 
 // beginCopy creates an empty copy, and starts to record the changes of the file. The caller must
@@ -172,8 +172,8 @@ func (c *compactedCopy) copied(bucket, key []byte) bool {
 	return c.complete || order < 0 || (order == 0 && bytes.Compare(key, c.key) < 0)
 }
 
-// repeat makes the changed records of a bucket equal in both files, as far as they have been copied
-// already.
+// repeat applies the changes that a bucket of queues.db has had since the last compaction step to
+// the compacted copy. It skips records that the copy has not reached yet.
 func (c *compactedCopy) repeat(from, to *bbolt.Tx, name []byte, change *changedBucket) error {
 	source := from.Bucket(name)
 	if (source == nil || change.dropped) && to.Bucket(name) != nil {

@@ -11,7 +11,7 @@ import (
 type definitionIndex struct {
 	byName map[string]queue.ID // the id of each queue; nil without Options.Indexed
 	roles  map[queue.Role]int  // the number of queues with each role
-	recent []string            // the name for each of the latest increments of Store.declared, oldest first
+	recent []string            // the queue names of the latest definition changes (see Store.declared), oldest first
 }
 
 // minRecentChanges is how many changes a store without queues remembers. The limit grows with the

@@ -21,8 +21,9 @@ const (
 
 var journalNames = [2]string{"journal.0", "journal.1"}
 
-// keyState in the meta bucket holds the salt and then one of the states below. Release 0.1.0
-// neither writes nor removes it, so it counts only while the salt is the same.
+// keyState in the meta bucket says whether the store was closed cleanly. It holds the file's random
+// id (salt) and then one of the states below. Release 0.1.0 neither writes nor removes it, so it
+// counts only while the salt is the same.
 var keyState = []byte("state")
 
 // A runState says whether the journals may hold commits that the file lacks.
@@ -103,7 +104,8 @@ func (c *committer) readIdentity(meta *bbolt.Bucket) {
 }
 
 // openJournals opens the journals, and refuses those that do not belong to the file. A file without
-// a salt is new or an installed copy, so the contents of the journals are discarded.
+// a random id (salt) is new or an installed snapshot, so the contents of the journals are
+// discarded.
 func (c *committer) openJournals() (err error) {
 	s := c.store
 	missing := missingJournals(s.dir)
@@ -152,7 +154,8 @@ func (c *committer) checkJournal(j *journal) error {
 	return nil
 }
 
-// refuseOutdatedFile returns an error if the journals begin later than the file ends. commits are
+// refuseOutdatedFile returns an error if commits are missing between the last one in queues.db and
+// the first one in the journals, which means that queues.db is older than the journals. commits are
 // those of one journal.
 func (c *committer) refuseOutdatedFile(commits []commit) error {
 	if len(commits) == 0 || commits[0].at != commitHeaderSize || commits[0].number == c.number+1 {
@@ -162,9 +165,10 @@ func (c *committer) refuseOutdatedFile(commits []commit) error {
 		"to continue with queues.db alone, replace journal.0 and journal.1 with empty files", c.store.dir, c.number, commits[0].number)
 }
 
-// markOpen records that commits may follow. It also clears journals of another store, gives an
-// empty journal one byte, and chooses a salt if the file has none. It must come after the replay,
-// when the journals hold nothing that is needed.
+// markOpen records in queues.db that the store is open, so that the next start can detect a crash.
+// It also clears journals of another store, gives an empty journal one byte, and chooses a random
+// id (salt) if the file has none. It must come after the replay, when the journals hold nothing
+// that is needed.
 func (c *committer) markOpen() error {
 	for _, j := range []*journal{c.store.current, c.store.other} {
 		if salt, ok := j.firstSalt(); ok && salt != c.salt {

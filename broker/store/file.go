@@ -57,7 +57,8 @@ var (
 	keyIncomplete = []byte("incomplete")
 )
 
-// saysIncomplete decodes the value of keyIncomplete, which may be missing.
+// saysIncomplete reports whether the value stored under keyIncomplete says that the store has
+// quarantined a damaged message. The value may be missing.
 func saysIncomplete(value []byte) bool { return len(value) == 1 && value[0] == 1 }
 
 // openFile checks and opens the file at path, or creates it. It deletes the leftover of an

@@ -128,8 +128,9 @@ type queueFlusher struct {
 	summary summary     // scratch buffer
 }
 
-// payloadFlusher returns the flusher of the pseudo-queue that holds shared payloads, from which the
-// other flushers of a transaction are derived.
+// payloadFlusher returns the writer for payloads that several queues share, which are stored once
+// in a pseudo-queue. The writers for the real queues of the transaction are derived from it, and
+// share its reference counts.
 func (s *Store) payloadFlusher(tx *writeTx, data []byte) queueFlusher {
 	return queueFlusher{store: s, tx: tx, queue: payloadQueue, data: data, copies: copyChanges{}}
 }
@@ -383,7 +384,7 @@ func (s *Store) reportDamage(format string, args ...any) {
 }
 
 // digest hashes a queue id and a sequence number. A bucket of messages keeps the sum of their
-// digests in its sequence counter.
+// digests in its sequence counter, so that a missing message can be detected.
 func digest(q queue.ID, seq queue.Seq) uint64 { return mix(uint64(seq) + uint64(q)<<40) }
 
 // mix is splitmix64.

@@ -139,8 +139,8 @@ func (j *journal) clear() error {
 // sync makes all writes durable.
 func (j *journal) sync() error { return diskio.SyncData(j.file) }
 
-// reset forgets the journal's changes and mark, and makes the next commit start at offset 0. The
-// file is not changed.
+// reset forgets the journal's changes and replication position, and makes the next commit start at
+// offset 0. The file is not changed.
 func (j *journal) reset() {
 	j.changes, j.load, j.mark = journalChanges{}, 0, nil
 	j.end.Store(0)

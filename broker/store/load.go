@@ -53,7 +53,7 @@ type loader struct {
 	damaged   []messageRef
 
 	headOnly bool              // only the first messages of each queue get their payloads
-	summary  summary           // the summary of the current block of messages
+	summary  summary           // metadata of the current block of messages, read instead of their records
 	shared   map[uint64][]byte // the shared payloads that were read, by id; nil = do not keep them
 
 	// The buffers are a ring of batches. The batch that is being filled runs from start to n.
@@ -239,8 +239,9 @@ func (l *loader) loadIDsBefore(r *queueReader, seq queue.Seq) error {
 	return nil
 }
 
-// loadSummaryBlock loads the messages that l.summary lists, without their payloads, and the
-// duplicate-detection ids that precede them.
+// loadSummaryBlock loads a block of messages from l.summary, a compact list of their metadata,
+// without reading their records or payloads. It also loads the duplicate-detection ids that precede
+// them.
 func (l *loader) loadSummaryBlock(r *queueReader) error {
 	for i := range l.summary {
 		e := &l.summary[i]
@@ -294,9 +295,9 @@ func (l *loader) readPayload(r *queueReader, seq queue.Seq, m *queue.Message) ([
 	return payload, err
 }
 
-// finishMessage applies the last change to l.messages[l.n] and adds its Enqueue. err is the error,
-// if any, from reading the message. A damaged message is added to l.damaged instead, without an
-// error; a record in a newer format fails the load.
+// finishMessage gives l.messages[l.n] its latest stored delivery-count and annotations, and adds
+// its Enqueue. err is the error, if any, from reading the message. A damaged message is added to
+// l.damaged instead, without an error; a record in a newer format fails the load.
 func (l *loader) finishMessage(r *queueReader, seq queue.Seq, err error) error {
 	m := &l.messages[l.n]
 	r.count++

@@ -30,7 +30,8 @@ func hasAddress(d *queue.Definition) bool {
 	return (d.Role == queue.Live || d.Role.Elsewhere()) && (d.Subscription.Topic == "" || d.Subscription.Declared)
 }
 
-// A nameList is the state of namesFile.
+// A nameList tracks what was last written to namesFile, the list of queue and topic names that is
+// kept outside queues.db in case that is damaged.
 type nameList struct {
 	mu      sync.Mutex
 	version uint64 // Store.declared + 1 when the file was written
@@ -38,8 +39,8 @@ type nameList struct {
 	sum     uint32
 }
 
-// updateNames replaces the file if the definitions have changed. After an error, the next call
-// tries again. It runs during Open and before a flush.
+// updateNames rewrites namesFile, the separate list of queue and topic names, if the definitions
+// have changed. After an error, the next call tries again. It runs during Open and before a flush.
 func (s *Store) updateNames() {
 	l := &s.names
 	l.mu.Lock()
@@ -61,8 +62,8 @@ func (s *Store) updateNames() {
 	}
 }
 
-// addNames appends the entries of new queues to the file, because until a flush only one journal
-// frame has their definitions.
+// addNames appends new queues to namesFile, the separate list of queue and topic names, because
+// until a flush only one journal frame has their definitions.
 func (s *Store) addNames(entries []byte) {
 	if s.opt.Replica || len(entries) == 0 {
 		return

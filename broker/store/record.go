@@ -134,7 +134,8 @@ func appendMessage(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte
 	return appendPieces(b, q, seq, m.Payload, func(b []byte) []byte { return b })
 }
 
-// isPieced reports whether op stores a message in pieces.
+// isPieced reports whether op enqueues a durable message whose payload is so large that it is split
+// into several records.
 func isPieced(op *queue.Op) bool {
 	return op.Kind == queue.Enqueue && op.Message.Durable && len(op.Message.Payload) > pieceSize
 }
@@ -238,11 +239,12 @@ func parseMessage(b []byte, m *queue.Message) error {
 	return r.end()
 }
 
-// inPieces reports whether the payload of a message is in the next frames.
+// inPieces reports whether a message's payload is too large for its own frame, and is split across
+// the frames that follow.
 func (f frame) inPieces() bool { return f.content()[0]&inPieces != 0 }
 
-// appendChange appends the frame of a Redeliver or Offer: the counts, followed by 1 and the
-// annotations if there are any.
+// appendChange appends the frame that updates a stored message: its delivery counts, followed by 1
+// and the annotations if there are any. op is a Redeliver or an Offer.
 func appendChange(b []byte, op *queue.Op) []byte {
 	at := len(b)
 	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), op.Counts())

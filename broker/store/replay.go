@@ -31,8 +31,8 @@ func (c *committer) recoverJournals() error {
 }
 
 // replay flushes the commits of the two journals, the older journal first, and advances the commit
-// number. confirmed is the last commit that the watermark knows to be synced. It fails if a newer
-// release wrote the commits, or if the file ends before the journals begin.
+// number. confirmed is the last commit that is known to be synced, from the file of that name. It
+// fails if a newer release wrote the commits, or if the file ends before the journals begin.
 func (c *committer) replay(current, other []commit, confirmed uint64) error {
 	s := c.store
 	if err := refuseNewer(slices.Concat(current, other)); err != nil {
@@ -134,8 +134,9 @@ func (c *committer) replayCommit(j *journal, cm commit) error {
 	return nil
 }
 
-// readFile loads from the file the queue records, the format version, the mark, whether the store
-// is incomplete, its identity and the number of the last flushed commit.
+// readFile loads from the file the queue records, the format version, the replication position,
+// whether a message was quarantined, the file's random id and clean-shutdown state, and the number
+// of the last flushed commit.
 func (c *committer) readFile() error {
 	c.queues = map[queue.ID]*queueRecord{}
 	c.store.queues = c.queues

@@ -57,8 +57,9 @@ func EncodeOps(ops []queue.Op) iter.Seq[[]byte] {
 	}
 }
 
-// appendPortable appends an operation for another store, which derives the state of the queue from
-// it.
+// appendPortable encodes an operation for another cluster member's store. Unlike the journal, it
+// encodes a change to a queue as the operation itself, from which that store derives the queue's
+// state.
 func appendPortable(b []byte, op *queue.Op) []byte {
 	at := len(b)
 	switch op.Kind {
@@ -237,7 +238,8 @@ func (s *Store) Digest() (sum uint64, err error) {
 	return sum, err
 }
 
-// Contents summarizes the records of a store.
+// Contents is the result of checking a store: how many queues, messages and damaged records it has,
+// and a hash by which replicas can be compared.
 type Contents struct {
 	Queues, Messages int
 	Damaged          int    // records whose checksum is wrong

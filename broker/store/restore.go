@@ -218,7 +218,7 @@ func (b *builder) put(key, record []byte) error {
 	return err
 }
 
-// putQueue adds a queue to the bucket "queues". A replication source gets a new origin: the store
+// putQueue adds a queue to the bucket "queues". A replication log gets a new random id: the store
 // has been set back and will use sequence numbers again, so the other site must resync instead of
 // continuing. The store gets a new id, because its original may still exist.
 func (b *builder) putQueue(id queue.ID, q queueRecord) error {

@@ -98,7 +98,8 @@ func checkOutside(dir, from string) error {
 	return err
 }
 
-// A scanner reads a store without bbolt, and keeps the location of each intact record.
+// A scanner reads a possibly damaged store for inspection or salvage. It parses the files without
+// bbolt, and keeps the location of each intact record.
 type scanner struct {
 	repair          bool          // also look for records that the tree or a complete commit does not lead to
 	definitionsOnly bool          // skip the messages in the file
@@ -120,10 +121,10 @@ type scanner struct {
 	lastFlushed uint64 // the last commit that the file contains
 	quarantined bool   // the store has quarantined a message; see Store.Incomplete
 
-	confirmed uint64 // the last commit that the watermark knows to be synced
+	confirmed uint64 // the last commit that was synced, according to the file "confirmed"
 
-	rootMissing  bool // buckets may be missing from the root
-	rootUnproven bool // the root may be an old one
+	rootMissing  bool // bbolt's root, which lists the buckets, is damaged, so buckets may be missing
+	rootUnproven bool // the bbolt root that was found may be from an earlier transaction
 	unlisted     bool // queues may be missing from the bucket "queues"
 	incomplete   bool // changes to any queue may be missing
 
@@ -132,7 +133,7 @@ type scanner struct {
 
 type scannedQueue struct {
 	record    *queueRecord // the queue's definition and state; nil if the definition was not found
-	outdated  bool         // record is from a freed page
+	outdated  bool         // record was recovered from leftover data, and may not be the latest
 	last      queue.Seq
 	messages  map[queue.Seq]location
 	others    map[recordKey]location // where the payload pieces and the changes of messages are
@@ -218,7 +219,9 @@ func (s *scanner) queue(id queue.ID) *scannedQueue {
 	return q
 }
 
-// usable reports whether err is nil. It keeps the first error that matches ErrNewer in s.newer.
+// usable reports whether a record was decoded without an error. It keeps in s.newer the first error
+// which says that a newer release wrote the data, so that the scan fails instead of treating that
+// data as damage.
 func (s *scanner) usable(err error) bool {
 	if s.newer == nil && errors.Is(err, ErrNewer) {
 		s.newer = err

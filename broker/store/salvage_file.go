@@ -41,9 +41,10 @@ func (r *rootBucket) lastFlushed() uint64 { return lastFlushed(r.meta) }
 
 func (r *rootBucket) hasMeta() bool { return len(r.meta[string(keyFormat)]) == 4 }
 
-// chooseRoot returns the root that the newest meta page names. If a meta page or that root is
-// damaged, it sets s.rootUnproven. When repairing, it then returns the most recent root among all
-// pages, which may be an old one.
+// chooseRoot returns the bbolt root page from which to read a possibly damaged queues.db: normally
+// the one that the newest meta page names. If a meta page or that root is damaged, it sets
+// s.rootUnproven. When repairing, it then returns the most recent root among all pages, which may
+// be an old one.
 func (s *scanner) chooseRoot() (best rootBucket) {
 	named := s.file.Roots()
 	if len(named) > 0 {
@@ -67,7 +68,7 @@ func (s *scanner) chooseRoot() (best rootBucket) {
 	return best
 }
 
-// maxPlausibleVersion distinguishes a newer format from damage when no seal confirms the stored
+// maxPlausibleVersion distinguishes a newer format from damage when no checksum confirms the stored
 // format version. A version at or above this limit counts as damaged.
 const maxPlausibleVersion = 100
 

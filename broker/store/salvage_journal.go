@@ -67,8 +67,8 @@ func (s *scanner) readJournals(journals []boltpage.File, missing []string) (rece
 	return recent, old
 }
 
-// commitHeaders iterates over the intact commit headers of a journal, whatever their salt, with the
-// offset at which each commit claims to end.
+// commitHeaders iterates over the intact commit headers of a journal, whichever store wrote them,
+// with the offset at which each commit claims to end.
 func commitHeaders(data []byte) iter.Seq2[[]byte, uint64] {
 	return func(yield func([]byte, uint64) bool) {
 		for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
@@ -80,9 +80,10 @@ func commitHeaders(data []byte) iter.Seq2[[]byte, uint64] {
 	}
 }
 
-// commitsWithRemains returns the commits of a journal that have the given salt. source is the
-// journal's index in scanner.sources. The pages between two commits with a gap in their numbers are
-// the remains of those whose headers were destroyed, and count as one damaged commit.
+// commitsWithRemains returns the commits of a journal that have the given salt (the random id of
+// queues.db). source is the journal's index in scanner.sources. The pages between two commits with
+// a gap in their numbers are the remains of those whose headers were destroyed, and count as one
+// damaged commit.
 func commitsWithRemains(data []byte, salt uint64, source uint8) (all []journalCommit) {
 	for _, cm := range scanCommits(data, salt, 0) {
 		if len(all) > 0 {

@@ -31,9 +31,11 @@ type repairState struct {
 type gap struct{ first, last queue.Seq }
 
 const (
-	// guessedIDs is how many queue ids, from 1, are tried on records whose queue is unknown.
+	// guessedIDs is how many queue ids, from 1, a salvage tries against a record's checksum to find
+	// its queue, when the list of queues is lost.
 	guessedIDs = 256
-	// maxGapSearch bounds the sequence numbers tried against a digest.
+	// maxGapSearch bounds how many sequence numbers a salvage tries when it works out, from a
+	// bucket's sum of hashes, which messages are missing.
 	maxGapSearch = 1 << 26
 )
 
@@ -93,8 +95,9 @@ func (s *scanner) findDefinitions(old []journalCommit) {
 	}
 }
 
-// findSpares collects the messages and pieces that exist anywhere and are not in the intact part of
-// the tree.
+// findSpares searches all pages of queues.db and the old journal commits for leftover copies of
+// messages and payload pieces that the intact part of the tree lacks. They may replace lost
+// records.
 func (s *scanner) findSpares(old []journalCommit) {
 	ids := slices.Sorted(maps.Keys(s.queues))
 	s.file.Scan(func(item boltpage.Item) {
@@ -208,7 +211,8 @@ func (q *scannedQueue) inGap(seq queue.Seq) bool {
 }
 
 // proveMissing tries to determine exactly which messages q's gaps contained, by testing likely
-// guesses against the bucket's digest. proven is false if no guess matches.
+// guesses against the bucket's digest, a stored sum of the hashes of all its sequence numbers.
+// proven is false if no guess matches.
 //
 // Queues are mostly consumed from the head, so each guess is the highest n sequence numbers of a
 // list. Three lists are tried: all numbers in the gaps; the numbers of spares and damaged records;

@@ -7,9 +7,10 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// resolvePayloads moves payloadQueue from s.queues to s.payloads, with only the complete payloads
-// that a message refers to, and counts those references in s.copies. A message whose shared payload
-// is missing is removed and recorded as lost.
+// resolvePayloads recovers the payloads that several messages share. It moves their pseudo-queue
+// from s.queues to s.payloads, keeps only the complete payloads that a message refers to, and
+// counts those references in s.copies. A message whose shared payload is missing is removed and
+// recorded as lost.
 func (s *scanner) resolvePayloads() {
 	p := s.queue(payloadQueue)
 	delete(s.queues, payloadQueue)

@@ -12,8 +12,9 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A seal covers what the checksums of the records do not. Each transaction stores one under
-// keySeal:
+// A seal is the integrity record of the whole of queues.db. It reveals missing or outdated records
+// and damage to the bucket "meta", which the checksums of single records cannot. Each transaction
+// stores one under keySeal:
 //
 //	transaction id 8, last flushed commit 8, sum 8                                  bytes, big-endian
 //	checksum of the other keys and values of the bucket "meta" 4, checksum of the above 4
@@ -54,7 +55,7 @@ func parseSeal(meta map[string][]byte, txid uint64) (s seal, ok bool) {
 }
 
 // sealedVersion returns the format version for which the contents of the bucket "meta" match their
-// seal's checksum, or 0 if there is none. This recovers the version when the stored version number
+// stored checksum, or 0 if there is none. This recovers the version when the stored version number
 // is damaged.
 func sealedVersion(meta map[string][]byte) int {
 	s, _ := parseSeal(meta, 0)

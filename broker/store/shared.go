@@ -38,8 +38,8 @@ var (
 // holding one. m.Shared is then the payload's id.
 func isReference(m *queue.Message) bool { return m.Shared != 0 && m.Payload == nil && m.Size > 0 }
 
-// mayShare reports whether op enqueues a durable copy of a published message whose payload is long
-// enough to be shared.
+// mayShare reports whether op enqueues a durable copy of a message published to a topic, whose
+// payload is long enough to be stored once for all copies.
 func mayShare(op *queue.Op) bool {
 	return op.Kind == queue.Enqueue && op.Message.Shared != 0 && op.Message.Durable && len(op.Message.Payload) >= minSharedSize
 }
@@ -101,8 +101,9 @@ func SharePayloads(ops []queue.Op) []queue.Op {
 	return stored
 }
 
-// FanOutSize returns the bytes to ask [Store.Fits] for, before a message of payload bytes is
-// published to copies durable queues.
+// FanOutSize estimates the bytes of disk space that a message of payload bytes takes when it is
+// published to copies durable queues, for [Store.Fits]. A long payload counts once, because the
+// copies share it.
 func FanOutSize(payload, copies int) int64 {
 	if payload < minSharedSize || copies < 2 {
 		return int64(payload) * int64(copies)
@@ -121,8 +122,9 @@ func versionOf(ops []queue.Op) int {
 	return version
 }
 
-// sharedPayloadOf returns the payload of a copy, or ErrDamaged if its length is not m.Size. read
-// returns the message of payloadQueue with that id, or ErrDamaged.
+// sharedPayloadOf returns the payload of a message that stores only a reference to it, or
+// ErrDamaged if its length is not m.Size. read returns the message of payloadQueue with that id, or
+// ErrDamaged.
 func sharedPayloadOf(m *queue.Message, read func(id queue.Seq) ([]byte, error)) ([]byte, error) {
 	payload, err := read(queue.Seq(m.Shared))
 	if err == nil && len(payload) != int(m.Size) {

@@ -64,9 +64,10 @@ func forEachCopy(tx *bbolt.Tx, q queue.ID, f func(seq, id queue.Seq)) {
 	}
 }
 
-// flushPayloads ends a transaction: it stores the new counts, deletes the payloads without copies,
-// and adds those payloads of the journal that still have copies. c is the flusher of payloadQueue;
-// journal is nil if the journal has no payloads.
+// flushPayloads updates the payloads that several messages share, at the end of a transaction. It
+// stores their new reference counts, deletes those that no message refers to, and adds those of the
+// journal that are still referred to. c is the flusher of payloadQueue; journal is nil if the
+// journal has no payloads.
 func (c *queueFlusher) flushPayloads(journal *queueChanges) error {
 	if len(c.copies) == 0 {
 		return nil

@@ -91,7 +91,8 @@ func (s *Store) Full() bool { return s.full.Load() || s.deleted.Load() || s.spac
 // transaction.
 func (s *Store) Fits(size int64) bool { return size <= s.Capacity() }
 
-// Capacity returns the largest size that [Store.Fits]. It is negative if the disk is nearly full.
+// Capacity returns how many more bytes of messages the disk can take, besides those that wait to be
+// committed. It is negative if the disk is nearly full.
 func (s *Store) Capacity() int64 { return s.capacity.Load() - s.queued.Load() }
 
 // LiveBytes returns how much of queues.db is in use.

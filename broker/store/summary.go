@@ -33,7 +33,7 @@ const (
 	recordSummary kind = 's' // in the file only; its sequence is the first of the block
 
 	blockSpan      = 1024
-	summarizeAfter = 4 * blockSpan // only blocks this far behind a queue's first message get a summary
+	summarizeAfter = 4 * blockSpan // only blocks this far past a queue's first message get a compact message list
 )
 
 var keySummarized = []byte("summarized")
@@ -103,7 +103,8 @@ func summariesOf(tx *bbolt.Tx, q queue.ID) *bbolt.Bucket {
 	return summaries
 }
 
-// summariesCurrent reports whether the file was last written by a release that maintains summaries.
+// summariesCurrent reports whether the file was last written by a release that maintains summaries,
+// the compact message lists that speed up Load. Otherwise they may be out of date.
 func summariesCurrent(tx *bbolt.Tx) bool {
 	meta := tx.Bucket(bucketMeta)
 	return bytes.Equal(meta.Get(keySummarized), meta.Get(keyJournal))
@@ -124,9 +125,9 @@ func dropStaleSummaries(tx *writeTx) error {
 	return nil
 }
 
-// withSummaries runs change, which must change the queue's messages and call editSummary for them.
-// It first deletes the queue's summaries if they are out of date, and afterwards stamps them as
-// current.
+// withSummaries keeps the queue's summaries (compact message lists that speed up Load) valid across
+// change, which must change the queue's messages and call editSummary for them. It first deletes
+// the queue's summaries if they are out of date, and afterwards stamps them as current.
 func (c *queueFlusher) withSummaries(change func() error) error {
 	if summariesOf(c.tx.Tx, c.queue) == nil {
 		if err := c.deleteBucket(recordSummary); err != nil {
@@ -142,8 +143,8 @@ func (c *queueFlusher) withSummaries(change func() error) error {
 	return nil
 }
 
-// editSummary replaces the summary of a block with the result of edit. An empty summary stands for
-// none.
+// editSummary replaces the summary (the compact message list) of a block of sequence numbers with
+// the result of edit. An empty summary stands for none.
 func (c *queueFlusher) editSummary(block queue.Seq, edit func(summary) summary) error {
 	var record []byte
 	summaries := c.bucket(recordSummary)
@@ -185,10 +186,10 @@ func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 	return nil
 }
 
-// summarizeAdditions adds messages of the journal to the summaries of their blocks. It starts a
-// summary only for a block that has no message in the file yet and is at least summarizeAfter past
-// the queue's first message. It must be called before the messages are written to the file. all is
-// sorted and not empty.
+// summarizeAdditions adds messages of the journal to the summaries (compact message lists that
+// speed up Load) of their blocks of sequence numbers. It starts a summary only for a block that has
+// no message in the file yet and is at least summarizeAfter past the queue's first message. It must
+// be called before the messages are written to the file. all is sorted and not empty.
 func (c *queueFlusher) summarizeAdditions(messages *trackedBucket, all []addedMessage) error {
 	if c.queue == payloadQueue {
 		return nil // Load does not list payloadQueue, so it needs no summaries
@@ -222,8 +223,9 @@ func (c *queueFlusher) summarizeAdditions(messages *trackedBucket, all []addedMe
 	return nil
 }
 
-// extendSummary appends messages to a summary. It returns an empty summary if one of them is
-// damaged or out of order, or has annotations or a message format, which a summary cannot hold.
+// extendSummary appends the metadata of messages in the journal to s, the compact list of a block's
+// messages. It returns an empty summary if one of them is damaged or out of order, or has
+// annotations or a message format, which a summary cannot hold.
 func (c *queueFlusher) extendSummary(s summary, all []addedMessage) summary {
 	for _, a := range all {
 		if a.at == offsetDequeued {

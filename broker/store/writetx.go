@@ -12,7 +12,7 @@ import (
 )
 
 // A writeTx is a write transaction on the file. The buckets of queues change only through its
-// methods, which maintain the seal and tell a compaction what has changed.
+// methods, which maintain the whole-file checksum and tell a compaction what has changed.
 type writeTx struct {
 	*bbolt.Tx
 	sum     uint64     // the whole-file checksum including this transaction's changes; see seal.sum
@@ -73,7 +73,7 @@ func classifyCommitError(err error) error {
 	return diskio.SyncFailed(err)
 }
 
-// A trackedBucket wraps a bbolt bucket so that each change also updates the transaction's seal and
+// A trackedBucket wraps a bbolt bucket so that each change also updates the whole-file checksum and
 // is reported to a running compaction.
 type trackedBucket struct {
 	inner  *bbolt.Bucket
