@@ -72,7 +72,8 @@ func (m *Member) memberAddresses(h *hello) map[string]string {
 	return addresses
 }
 
-// invitations are the routers that the leader is adding at the moment.
+// invitations are the routers that the leader is adding to the cluster at the moment. They may ask
+// to join although they are not members yet.
 type invitations struct {
 	mu    sync.Mutex
 	peers []Peer

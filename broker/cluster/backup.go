@@ -29,8 +29,9 @@ func (m *Member) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 	return s.Backup(ctx, h, completeWriter{m, out})
 }
 
-// A completeWriter fails if the member's store is incomplete, which the backup would not show. An
-// earlier check would miss a message that the backup's own checkpoint quarantines.
+// A completeWriter fails a backup if the member's store has quarantined damaged messages that other
+// members may still have, which the backup would not show. An earlier check would miss a message
+// that the backup's own checkpoint quarantines.
 type completeWriter struct {
 	m   *Member
 	out io.Writer

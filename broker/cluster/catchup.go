@@ -66,8 +66,8 @@ func (c *catchUp) reachedLocked(applied uint64, now time.Time) bool {
 	return now.Sub(c.sampled) < sampleLifetime && applied >= c.goal
 }
 
-// trackLeader samples the leader's commit index: as soon as this member has a leader, and then
-// every sampleEvery.
+// trackLeader polls the leader's commit index, by which a follower tells whether it has caught up.
+// It does so as soon as this member has a leader, and then every sampleEvery.
 func (m *Member) trackLeader() {
 	tick := time.NewTicker(m.opt.ElectionTimeout / 4)
 	defer tick.Stop()

@@ -23,6 +23,6 @@ func (m *Member) reviewClock() {
 	}
 }
 
-// TimeAt converts a result of time.Now to the cluster's time, which does not depend on who leads
-// (QUEUE 13.6).
+// TimeAt converts a result of time.Now to the cluster's time, the median of the members' clocks,
+// which does not depend on which member is the leader (QUEUE 13.6).
 func (t *Term) TimeAt(now time.Time) time.Time { return t.member.clock.At(now) }

@@ -38,9 +38,10 @@ func (s *fsm) isIncomplete() bool {
 // mayLackMessages reports whether other members may have messages that this one has quarantined.
 func (m *Member) mayLackMessages() bool { return m.fsm.isIncomplete() && len(m.peers()) > 1 }
 
-// publishedDigests returns the store's recent digests as reported to the other members. A damaged
-// store reports random digests, because damaged members may all lack the same message and must not
-// outvote an intact member. Status.Damage alone is not enough, because earlier releases ignore it.
+// publishedDigests returns the store's recent content hashes (digests), which the members compare
+// to detect a store that differs. A damaged store reports random digests, because damaged members
+// may all lack the same message and must not outvote an intact member. Status.Damage alone is not
+// enough, because earlier releases ignore it.
 func (s *fsm) publishedDigests() []storeDigest {
 	digests := s.recentDigests()
 	if s.damageLevel() > 0 {
@@ -52,7 +53,8 @@ func (s *fsm) publishedDigests() []storeDigest {
 	return digests
 }
 
-// acceptLosses stops counting quarantined messages as damage.
+// acceptLosses accepts that the store's quarantined messages are permanently lost, so that the
+// store no longer counts as damaged because of them.
 func (s *fsm) acceptLosses() {
 	if s.isIncomplete() {
 		s.damage.CompareAndSwap(int32(damagedRecords), 0)
@@ -94,8 +96,9 @@ func (m *Member) yieldToBetterStore(self *Status, others []*Status) {
 	}
 }
 
-// mayReplaceRecords reports whether self is a follower that should resync now: the leader is intact
-// and has disk space, the others are a majority, and no other follower comes first.
+// mayReplaceRecords reports whether self is a follower with a damaged store that should now replace
+// it with the leader's snapshot (resync): the leader is intact and has disk space, the others are a
+// majority, and no other follower comes first.
 func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	inSync, intactLeader := 0, false
 	for _, s := range others {

@@ -80,7 +80,8 @@ type ballotWatch struct {
 	entered  map[string]uint64 // how many Raft terms each member had entered at the last observation
 }
 
-// An observation is what a member knows of its cluster's elections at one time.
+// An observation is one sample of the election state, from which a member decides whether a round
+// of voting may be running and needs a longer timeout for slow disks.
 type observation struct {
 	at        time.Time
 	hasLeader bool
@@ -122,7 +123,7 @@ type electionTimer struct {
 	// refuses shorter timeouts.
 	lease time.Duration
 
-	termsAtLeader uint64 // Member.termsEntered when the node last knew a leader
+	termsAtLeader uint64 // how many Raft terms the member had entered when the node last knew a leader
 	ballots       ballotWatch
 }
 
@@ -172,8 +173,9 @@ func (e *electionTimer) set(silence, election time.Duration) {
 	}
 }
 
-// noteDeposition records that this member has lost the leadership, and reports whether it needs a
-// Raft node with a longer lease.
+// noteDeposition records that this member has lost the leadership without handing it over. It
+// reports whether such losses have raised the election timeout above the Raft node's leader lease,
+// which only a restart of the node can extend.
 func (m *Member) noteDeposition() (needsNode bool) {
 	m.depositions.add()
 	timeout := m.leaderTimeout()
@@ -186,7 +188,8 @@ func (m *Member) noteDeposition() (needsNode bool) {
 }
 
 // hasOutdatedLease reports whether this member is a follower whose Raft node was started with a
-// longer lease than is now needed. The node must be restarted before the timeouts can shrink.
+// longer leader lease (how long a leader lasts without hearing from a majority) than is now needed.
+// The node must be restarted before the timeouts can shrink.
 func (m *Member) hasOutdatedLease() bool {
 	return m.elections.lease > m.leaderTimeout() && m.Status().State == Ready
 }

@@ -32,10 +32,12 @@ type entry []byte
 
 // Kinds of entries.
 const (
-	entryOpenEpoch byte = 'o' // opens an epoch, whose id is the index of this entry
+	entryOpenEpoch byte = 'o' // starts a run (epoch) of a leader's broker, whose id is the index of this entry
 	entryPart      byte = 'p' // more of the same batch follows
 	entryWhole     byte = 'w' // whole batches, or the last part of a split one
-	entryDigest    byte = 'n' // makes members record a digest; in no epoch. Before a stop of all members it carries the shutdown id
+	// entryDigest makes each member hash its store, so that they can compare; it is in no epoch.
+	// Before a stop of all members it carries the shutdown id.
+	entryDigest byte = 'n'
 
 	entryVersioned byte = 'v'
 )
@@ -43,7 +45,7 @@ const (
 const entryHeader = 17
 
 // newEntry returns an entry that has only its header, with space for capacity more bytes. number is
-// its sequence number in the epoch.
+// its sequence number in the epoch, one run of a leader's broker.
 func newEntry(kind byte, epoch, number uint64, capacity int) entry {
 	b := append(make(entry, 0, entryHeader+capacity), kind)
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, epoch), number)
@@ -118,8 +120,9 @@ func parseMark(b []byte) (m mark, err error) {
 }
 
 // checkDivergence returns an error that wraps errDiverged if a log that has an entry with this
-// index and term cannot also have the entry at the mark. Raft never replaces a committed entry, so
-// a majority has lost its data, or one of its members was restored from a backup.
+// index and term cannot also have the last entry that the store has applied, which m identifies.
+// Raft never replaces a committed entry, so a majority has lost its data, or one of its members was
+// restored from a backup.
 func (m *mark) checkDivergence(index, term uint64) error {
 	if (index < m.Index && term > m.Term) || (index == m.Index && term != m.Term) {
 		return fmt.Errorf("%w: the store has applied entry %d of term %d, but the log has entry %d of term %d", errDiverged, m.Index, m.Term, index, term)

@@ -79,8 +79,9 @@ func (all *followers) forget(id raft.ServerID) {
 	delete(all.byID, id)
 }
 
-// mayStillStore reports whether a follower that lacks entries up to last is, or may be, in the
-// middle of receiving them. since is when the wait for them began.
+// mayStillStore reports whether a leader should keep waiting for a follower that lacks entries up
+// to last: it is receiving a snapshot, or it answers and the time for one request has not yet
+// passed without progress. since is when the wait began.
 func (f follower) mayStillStore(last uint64, since time.Time) bool {
 	patience := rpcTimeout + time.Second
 	return f.receiving || (!f.answered.IsZero() && !f.refusing && f.stored < last && min(time.Since(since), time.Since(f.storedAt)) < patience)

@@ -43,9 +43,9 @@ type fsm struct {
 	store   atomic.Pointer[store.Store] // the member's store; nil if it could never be opened
 	mark    mark
 	applied atomic.Pointer[mark] // the Raft log position that the store has committed
-	// used is the latest log position (mark) of the last epoch (run of a leader's broker) that had
-	// operations. Until there is such an epoch, it is the mark that the store was opened with or
-	// that setMark has set.
+	// used is the latest Raft log position of the last run (epoch) of a leader's broker that stored
+	// any operations; in-memory state from earlier runs is outdated. Until there is such a run, it
+	// is the position that the store was opened with or that setMark has set.
 	used          atomic.Pointer[mark]
 	index         atomic.Uint64                 // the index of the last entry that the store has committed; a copy of applied.Index
 	lastReceived  atomic.Uint64                 // the last entry that was passed to ApplyBatch
@@ -60,9 +60,9 @@ type fsm struct {
 	partBytes int64
 }
 
-// openStore opens the store, resets the fsm to the store's mark, and calls onQueuesChanged. It
-// first deletes a partly received snapshot, and installs a complete one if it is waiting, as it may
-// after a crash.
+// openStore opens the store, resets the fsm to the Raft log position that the store has recorded,
+// and calls onQueuesChanged. It first deletes a partly received snapshot, and installs a complete
+// one if it is waiting, as it may after a crash.
 func (s *fsm) openStore() error {
 	os.Remove(s.partialPath())
 	if _, err := os.Stat(s.incomingPath()); err == nil {
@@ -159,8 +159,8 @@ func (s *fsm) failOn(err error) {
 	}
 }
 
-// A storeDigest is the digest of a store at a log index. Members exchange it as JSON, in
-// Status.Notes.
+// A storeDigest is a hash of a store's contents at a Raft log index, for detecting a member whose
+// store differs. Members exchange it as JSON, in Status.Notes.
 type storeDigest struct{ Index, Digest uint64 }
 
 func (s *fsm) recentDigests() []storeDigest {
@@ -170,7 +170,8 @@ func (s *fsm) recentDigests() []storeDigest {
 	return nil
 }
 
-// recordDigest checkpoints the store and records its digest. All members do so at the same index.
+// recordDigest checkpoints the store and records a hash of its contents. All members do so at the
+// same log index, so that they can compare their stores.
 func (s *fsm) recordDigest(index uint64) (err error) {
 	opened, n := s.store.Load(), storeDigest{Index: index}
 	s.storeWrite.begin()

@@ -13,8 +13,8 @@ import (
 )
 
 // superviseLeadership runs an epoch (one run of the broker) whenever this member is the leader, and
-// does the periodic Raft upkeep. It returns the next offline operation, or false when the member is
-// closing. The epoch has ended by then.
+// does the periodic Raft upkeep. It returns the next operation that needs Raft to be shut down, or
+// false when the member is closing. The epoch has ended by then.
 func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) {
 	end := func() {}
 	defer func() { end() }()
@@ -111,9 +111,10 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	}
 }
 
-// awaitEpochEnd waits for done. Followers that answer heartbeats but store nothing would keep this
-// member the leader, with its entries pending forever. Raft cannot be told to step down, so the
-// member mutes its connections if commits stall.
+// awaitEpochEnd waits for done, which is closed when the leader's broker has shut down. Followers
+// that answer heartbeats but store nothing would keep this member the leader, with its entries
+// pending forever. Raft cannot be told to step down, so the member stops sending on its Raft
+// connections if commits stall.
 func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
 	defer m.muted.Store(false)
 	var commits commitProgress

@@ -163,7 +163,9 @@ func (m *Member) transferLeadership(node *raft.Raft, c leaderCommand) error {
 	return m.logResult(c, change, err)
 }
 
-// prepareTransfer calls Options.BeforeTransfer, if that is set.
+// prepareTransfer lets the owner prepare for this member to give up the leadership, by calling
+// Options.BeforeTransfer if that is set. The caller must then call finish with whether the member
+// is still the leader.
 func (m *Member) prepareTransfer() (finish func(leads bool), err error) {
 	if m.opt.BeforeTransfer == nil {
 		return func(bool) {}, nil
@@ -190,7 +192,8 @@ func (m *Member) staysLeader(node *raft.Raft) bool {
 // default of Options.Watchdog, after which a member treats its disk as hung.
 const lateElectionLimit = 10 * time.Second
 
-// prepareStop calls Options.BeforeTransfer for a member that stops whatever the result.
+// prepareStop lets the owner prepare for this member to stop, by calling Options.BeforeTransfer.
+// Unlike for a transfer of the leadership, an error cancels nothing.
 func (m *Member) prepareStop() {
 	finish, _ := m.prepareTransfer()
 	finish(false)

@@ -57,9 +57,9 @@ func (l *legacy) dropIfBefore(at *mark) {
 	}
 }
 
-// claim returns the value for Status.Holds: the epoch whose state this process holds, or 0. It
-// returns 0 if the member handed over the leadership of that epoch's term voluntarily, so that the
-// leadership is not returned to it.
+// claim returns the id of the broker run (epoch) whose in-memory state this process holds, or 0.
+// Members report it as Status.Holds, so that a new leader can hand the leadership back. It is 0 if
+// the member handed over the leadership of that run's Raft term voluntarily.
 func (l *legacy) claim(resignedTerm uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,8 +73,9 @@ func (l *legacy) claim(resignedTerm uint64) uint64 {
 // another epoch commits an operation.
 const maxReturns = 3
 
-// returnLeadership hands the leadership back to the member that holds the most recent in-memory
-// state (see legacy), if the state is still valid and the member answers promptly.
+// returnLeadership hands the leadership back to the member that still has the broker's most recent
+// in-memory state, such as temporary queues (see legacy), if the state is still valid and the
+// member answers promptly.
 func (m *Member) returnLeadership(node *raft.Raft) {
 	used := m.fsm.used.Load().Epoch
 	if used != m.returnedEpoch {
@@ -96,12 +97,14 @@ func (m *Member) returnLeadership(node *raft.Raft) {
 	}
 }
 
-// Keep saves value for [Term.Inherit] in this process's next epoch. Options.Lead calls it before
-// returning, if the broker has queues or topics that exist only in memory.
+// Keep saves value, the broker's in-memory state, so that [Term.Inherit] can return it if this
+// process becomes the leader again. Options.Lead calls it before returning, if the broker has
+// queues or topics that exist only in memory.
 func (t *Term) Keep(value any) { t.kept = value }
 
-// Inherit returns the value that this process passed to [Term.Keep] in its last epoch. It returns
-// nil if a later epoch has committed an operation, and on every call after the first.
+// Inherit returns the in-memory broker state that this process passed to [Term.Keep] when it was
+// last the leader. It returns nil if a later run of the broker has committed an operation, which
+// makes that state outdated, and on every call after the first.
 func (t *Term) Inherit() (value any) {
 	value, t.inherited = t.inherited, nil
 	return value
@@ -111,7 +114,8 @@ func (t *Term) Inherit() (value any) {
 // earlier epoch that committed an operation, or 0 if there is none. current is the epoch of t.
 func (t *Term) Epochs() (previous, current uint64) { return t.previous.Epoch, t.epoch }
 
-// An inDoubt is the error of operations that a later leader may still commit.
+// An inDoubt is the error of operations whose Raft log entry has failed at this leader, but which a
+// later leader may still commit.
 type inDoubt struct {
 	error
 	epoch, number uint64 // the epoch and sequence number of the operations' log entry
@@ -119,8 +123,9 @@ type inDoubt struct {
 
 func (e inDoubt) Unwrap() error { return e.error }
 
-// WasCommitted reports whether operations of the inherited epoch (see [Term.Inherit]) have taken
-// effect. result is the error, or nil, with which [Term.Apply] completed them.
+// WasCommitted reports whether operations that this process submitted when it was last the leader
+// (see [Term.Inherit]) have taken effect, which they may have despite an error. result is the
+// error, or nil, with which [Term.Apply] completed them.
 func (t *Term) WasCommitted(result error) bool {
 	e, ok := errors.AsType[inDoubt](result)
 	return result == nil || (ok && e.epoch == t.previous.Epoch && e.number <= t.previous.Number)

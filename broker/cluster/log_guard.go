@@ -76,8 +76,8 @@ func (w *guardedLog) append(list []*raft.Log) error {
 	return err
 }
 
-// failIfTruncated fails the member if err leaves Raft with a last entry that the log no longer has.
-// It returns err.
+// failIfTruncated takes the member out of service if a write has failed after conflicting log
+// entries were deleted, because Raft would assume that the log still has them. It returns err.
 func (w *guardedLog) failIfTruncated(err error) error {
 	if err != nil && w.truncated.Load() {
 		w.m.logDamaged.Store(true)

@@ -107,7 +107,7 @@ type Member struct {
 	transport    *raft.NetworkTransport      // carries Raft's RPCs; set before raft is
 	raft         atomic.Pointer[raft.Raft]   // the Raft node; nil while Raft is not running
 	joining      atomic.Bool                 // the member has joined and has not caught up yet; see keyJoining
-	joinGoal     logPosition                 // the entry that a joining member must apply; owned by the main loop
+	joinGoal     logPosition                 // the entry that a joining member must apply before it votes; owned by the main loop
 	bootstrapped atomic.Bool                 // this member bootstrapped the cluster
 
 	listed      atomic.Pointer[memberList]    // the configured members; replaces opt.Members and opt.Size
@@ -136,12 +136,12 @@ type Member struct {
 	termsEntered  atomic.Uint64 // number of Raft terms entered since the start; see Status.Elections
 	willing       atomic.Bool   // the router would take over from a slow leader; see Status.Willing
 	resignedTerm  atomic.Uint64 // the last Raft term that this member began to hand over; reset to 0 if it stays leader
-	returnedEpoch uint64        // the last epoch with operations when returns was reset; owned by the running epoch
+	returnedEpoch uint64        // the broker run (epoch) that returns counts for; owned by the running epoch
 	returns       int           // attempts to hand the leadership back (see maxReturns); owned by the running epoch
 	steppingDown  atomic.Bool
-	refusedSince  time.Time // since when Raft refuses to open an epoch; owned by the running epoch
+	refusedSince  time.Time // since when Raft refuses the entry that starts the broker; owned by the running epoch
 	offlineOps    chan offlineOp
-	epochEnded    chan struct{} // signalled when an epoch has ended although this member may still be the leader
+	epochEnded    chan struct{} // signalled when the broker's run has ended although this member may still be the leader
 	queuesChanged chan struct{} // signalled when the set of durable queues may have changed
 
 	mu             sync.Mutex // guards the fields below
@@ -218,8 +218,8 @@ func (m *Member) newFSM(open func() (*store.Store, error)) *fsm {
 		takeSnapshot:    m.takeSnapshot}
 }
 
-// openData opens the member's store and Raft log, and starts a new incarnation without any earlier
-// failure. The caller must call closeData even if it fails.
+// openData opens the member's store and Raft log, gives the member a new random incarnation id, and
+// clears any earlier failure. The caller must call closeData even if it fails.
 func (m *Member) openData() error {
 	m.logs = noLog{}
 	m.logDamaged.Store(false)

@@ -182,9 +182,9 @@ func (m *Member) lastEntry() (l raft.Log) {
 	return l
 }
 
-// shutdownID returns the id of a stop of all members, if that is the last entry of the log and the
-// store has applied it, and otherwise "". Such a store is clean. There is no flag to reset: the
-// next entry makes the store dirty.
+// shutdownID returns the random id that the leader logs when it stops all members, if that is the
+// last entry of the log and the store has applied it, and otherwise "". Such a store is clean: it
+// has everything up to the stop. There is no flag to reset: the next entry makes the store dirty.
 func (m *Member) shutdownID() string {
 	l := m.lastEntry()
 	e := entry(l.Data)

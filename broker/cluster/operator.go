@@ -18,7 +18,8 @@ type Operator struct {
 	user string
 }
 
-// As returns the Operator for a management user.
+// As returns an Operator that changes the cluster on behalf of a management user, whose name
+// appears in the members' logs.
 func (m *Member) As(user string) Operator { return Operator{m, user} }
 
 // Transfer makes the member id the leader on the router's own initiative. Unlike after
@@ -196,7 +197,8 @@ func (o Operator) stopOthers(peers []Peer) {
 	asking.Wait()
 }
 
-// Recover is [Member.Recover] for the member id, which must be the local one.
+// Recover makes the member id a cluster of one after the quorum was lost permanently; see
+// [Member.Recover]. id must be the local member.
 func (o Operator) Recover(id string) error {
 	if id != o.m.opt.Member {
 		return fmt.Errorf("a member can be recovered only at its own router: send the request to the router of %s", id)

@@ -9,15 +9,15 @@ const (
 	minLazyDelay = 5 * time.Millisecond
 	maxLazyDelay = 250 * time.Millisecond
 
-	// An entry waits for the senders of the previous entry only if the previous entry had at least
-	// minSiblings messages, and a sync takes at least minLingerSync. Timers are too coarse for
-	// faster disks.
+	// A Raft entry is delayed until the senders of the previous entry have sent again, so that they
+	// share one sync. That happens only if the previous entry had at least minSiblings messages,
+	// and a sync takes at least minLingerSync. Timers are too coarse for faster disks.
 	minSiblings   = 8
 	minLingerSync = 2 * time.Millisecond
 )
 
-// A pacer decides when the waiting changes become a Raft entry (QUEUE 13.1). An entry costs every
-// member a sync, whatever its size.
+// A pacer batches the broker's operations: it decides when the waiting ones are proposed as one
+// Raft entry (QUEUE 13.1). An entry costs every member a sync, whatever its size.
 //
 // Without pacing, senders that wait for each outcome would split into two groups, each of which
 // waits for the other group's sync and then for its own. So the next entry waits until the previous
@@ -47,7 +47,9 @@ func (p *pacer) add(c *change) {
 	p.awaited -= c.messages
 }
 
-// due returns when the waiting changes are to be proposed.
+// due returns when the waiting operations are to be proposed as a Raft entry. That is at once if
+// they fill an entry, after a short delay if no client waits for them, and otherwise when the
+// earlier entries are committed and their senders have sent again, or at the deadline.
 func (p *pacer) due() time.Time {
 	switch {
 	case p.size >= maxEntrySize:

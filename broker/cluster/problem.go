@@ -17,7 +17,8 @@ func (m *Member) DetectProblems(servedElsewhere bool, raise problem.Raise) {
 	judge(m.Name(), m.Status(), m.Others(), servedElsewhere || m.peerErrors.isUnlisted(), raise)
 }
 
-// judge raises the problems of a cluster. worksElsewhere says that the cluster has a leader,
+// judge raises the problems that the members' statuses show: no leader, a member that is down,
+// clock skew, repeated elections or a slow disk. worksElsewhere says that the cluster has a leader,
 // whether or not this member hears from it. A member outside such a cluster reports only its own
 // state, because the others' silence says nothing about them (QUEUE 13.8).
 func judge(name string, self Status, others []Status, worksElsewhere bool, raise problem.Raise) {

@@ -30,8 +30,8 @@ func findRemoval(self *Status, others []*Status) (r removal, found bool) {
 	return r, false
 }
 
-// isStillMember reports whether a voter is in service, and no peer has evidence of self's removal.
-// Silent peers prove nothing.
+// isStillMember reports whether self is known to still belong to the cluster: another voter is the
+// leader or follows one, and no peer has evidence of self's removal. Silent peers prove nothing.
 func isStillMember(self *Status, others []*Status) bool {
 	_, removed := findRemoval(self, others)
 	return !removed && slices.ContainsFunc(others, func(s *Status) bool { return s.inService() && s.Votes })
@@ -51,7 +51,8 @@ func (s *Status) sameCluster(other *Status) bool {
 }
 
 // mayResume reports whether a member with this failure may return to service by itself with the
-// data that it has.
+// data that it has. That applies to a temporary disk error, and to a reported removal, which may
+// prove false.
 func mayResume(failure error) bool {
 	return diskio.IsTemporary(failure) || errors.As(failure, new(removal))
 }

@@ -19,8 +19,9 @@ var (
 	errNoSpaceForSnapshot = errors.New("its outdated store leaves no disk space for a snapshot")
 )
 
-// needsResync reports whether a resync from the other members repairs a failure. Data of a newer
-// release is not such a failure.
+// needsResync reports whether a failure is repaired by discarding the member's data and copying the
+// leader's (a resync): its log or store is damaged, inconsistent or different from the others', or
+// leaves no space for a snapshot. Data of a newer release is not such a failure.
 func needsResync(err error) bool {
 	for _, cause := range []error{errLogDamaged, store.ErrDamaged, errInconsistentFiles, errDiverged, errStoreDiffers, errNoSpaceForSnapshot} {
 		if errors.Is(err, cause) {

@@ -35,8 +35,9 @@ func (l *memberList) addressOf(id string) string {
 	return ""
 }
 
-// PrepareListed checks a new [Options.Members] and [Options.Size], and returns the function that
-// applies them. Applying them neither adds a member to a running cluster nor removes one.
+// PrepareListed checks a reloaded list of members and cluster size ([Options.Members] and
+// [Options.Size]), and returns the function that applies them. Applying them neither adds a member
+// to a running cluster nor removes one.
 //
 // One wrong file may reach all members at once, so PrepareListed refuses what could break the
 // cluster: another address for a member that answers, and any list while the list may still

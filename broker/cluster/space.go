@@ -31,13 +31,13 @@ type quorumSpace struct {
 // remaining returns how many more bytes of messages a majority can store.
 func (q *quorumSpace) remaining() int64 { return q.limit.Load() - q.appended.Load() - q.pending.Load() }
 
-// unlimited is the capacity of a member whose release does not report one. Sums with it do not
-// overflow.
+// unlimited is the free disk capacity assumed for a member whose release does not report one. Sums
+// with it do not overflow.
 const unlimited = math.MaxInt64 / 2
 
-// update sets limit and full from the statuses of the other members; both stay unchanged if no
-// working voter has answered. members is the number of voters, including this one. unapplied
-// returns the bytes in the log after an index.
+// update computes how much more a majority can store (limit and full) from the disk capacities that
+// the other members report; both stay unchanged if no working voter has answered. members is the
+// number of voters, including this one. unapplied returns the bytes in the log after an index.
 func (q *quorumSpace) update(others []*Status, members int, unapplied func(index uint64) int64) {
 	needed := members / 2 // followers that make a majority with the leader
 	if needed == 0 {
@@ -74,8 +74,8 @@ func (q *quorumSpace) update(others []*Status, members int, unapplied func(index
 
 const whyFollowersFull = "senders are paused because too few members have disk space: consume messages or free disk space on the full members"
 
-// updateQuorumSpace applies the statuses that the other members have just reported. Followers do so
-// too, because they may be elected.
+// updateQuorumSpace recomputes how many more bytes a majority of the members can store, from the
+// statuses that they have just reported. Followers do so too, because they may be elected.
 func (m *Member) updateQuorumSpace(others []*Status) {
 	node, segments := m.raft.Load(), m.segments.Load()
 	if node == nil || segments == nil {

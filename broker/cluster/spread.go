@@ -2,8 +2,9 @@ package cluster
 
 import "github.com/hashicorp/raft"
 
-// A Spread is what a router with several clusters reports in each of them, so that the routers can
-// spread the leaders among themselves. The field names are part of the protocol.
+// A Spread is a router's report of how many clusters it leads and whether it would lead another. A
+// router with several clusters sends it in each of them, so that the routers can balance the
+// leaders among themselves. The field names are part of the protocol.
 type Spread struct {
 	Leads  int  // the number of clusters that the router leads
 	Takes  bool `json:",omitempty"` // the router is willing to lead this cluster

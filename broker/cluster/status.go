@@ -22,7 +22,7 @@ type Status struct {
 	Queues          string `json:",omitempty"` // host:port of the listener that serves only the queues
 	Announced       string `json:",omitempty"` // host:port to advertise to clients for failover
 	Cluster         string // id of the cluster that its data belongs to; "" = none
-	Life            string // random id of the incarnation: changes each time the member opens its data
+	Life            string // random id that changes each time the member opens its data
 	State           string // one of the constants below
 	Why             string `json:",omitempty"` // what it waits for, or why it has failed
 	Stored          bool   // its store has queues
@@ -43,7 +43,7 @@ type Status struct {
 	Members   []string          `json:",omitempty"` // member ids in its Raft configuration
 	Addresses map[string]string `json:",omitempty"` // addresses of Members, by id
 	Contact   time.Duration     `json:"-"`          // time since it last heard from a leader; 0 = it is the leader, or never has
-	Notes     []storeDigest     `json:",omitempty"` // the latest digests of its store
+	Notes     []storeDigest     `json:",omitempty"` // the latest hashes of its store's contents, for comparison with the others
 	Full      bool              // its disk is nearly full
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
@@ -68,7 +68,9 @@ type Status struct {
 	Deposed    int            `json:",omitempty"` // how often it has lately lost the leadership without handing it over
 	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
 	Willing    bool           `json:",omitempty"` // its router would take over from a slow leader; unlike Spread.Takes, also with only one cluster
-	Holds      uint64         `json:",omitempty"` // the broker run (epoch) of which it may have messages in memory; see legacy
+	// Holds is the id of the broker run (epoch) whose in-memory state, such as temporary queues, it
+	// still has; 0 = none. A new leader may hand the leadership back to it; see legacy.
+	Holds uint64 `json:",omitempty"`
 
 	// Spread is the router's report for distributing the leaders of its clusters; nil = it has one
 	// cluster, or its release does not spread leaders.

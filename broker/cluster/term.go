@@ -23,9 +23,9 @@ const (
 	maxInFlight = 12
 )
 
-// A Term is the replicated store that the leader's broker uses for one epoch. It has the methods of
-// [store.Store], but an operation is done only when a quorum has it on disk. After the first error
-// all operations fail, and the broker must be closed.
+// A Term is the replicated store that the leader's broker uses from when it opens until it closes
+// (one epoch). It has the methods of [store.Store], but an operation is done only when a quorum has
+// it on disk. After the first error all operations fail, and the broker must be closed.
 type Term struct {
 	*store.Store // this member's store
 	member       *Member
@@ -47,7 +47,8 @@ type Term struct {
 	closing bool
 }
 
-// A change holds the arguments of one call of Apply.
+// A change is one batch of queue operations that waits to be committed through Raft, with the
+// function to call with the result.
 type change struct {
 	ops      []queue.Op
 	done     func(error)
@@ -57,7 +58,8 @@ type change struct {
 	added    time.Time
 }
 
-// A proposal is an entry in flight, with the changes that it completes.
+// A proposal is a Raft entry that is submitted and not committed yet, with the batches of
+// operations that wait for its result.
 type proposal struct {
 	entry   raft.ApplyFuture // Raft's pending result; nil if the changes have nothing to store
 	changes []change
@@ -65,8 +67,8 @@ type proposal struct {
 	at      time.Time
 }
 
-// newTerm creates the Term of an epoch and starts its two goroutines, which run until Close. ended
-// is called when the first entry fails.
+// newTerm creates the replicated store for one run (epoch) of the leader's broker, and starts its
+// two goroutines, which run until Close. ended is called when the first entry fails.
 func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended func()) *Term {
 	t := &Term{Store: s, member: m, raft: node, epoch: epoch, onFailure: ended, wake: make(chan struct{}, 1), inFlight: make(chan proposal, maxInFlight), drained: make(chan struct{})}
 	go t.proposeLoop()
@@ -116,7 +118,7 @@ func (t *Term) Close() error {
 	return nil
 }
 
-// errDamaged ends the epoch of a leader whose store is damaged.
+// errDamaged is what a leader's broker gets when its store is damaged and the member steps down.
 var errDamaged = errors.New("this member's store is damaged; another member takes over with its own replica")
 
 // Load is like [store.Store.Load]. If it finds damage and the cluster has other members, the leader
@@ -217,7 +219,8 @@ func (t *Term) proposeLoop() {
 	}
 }
 
-// takeDue returns the waiting changes if they are due, and otherwise sets timer for them.
+// takeDue removes and returns the waiting operations if it is time to propose them to Raft, and
+// otherwise sets timer for them.
 func (t *Term) takeDue(timer *time.Timer) (due []change, closing bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -300,8 +303,8 @@ func (t *Term) completeLoop() {
 	}
 }
 
-// noteResult tells the pacer that an entry has its result, and records how long clients have waited
-// for a commit.
+// noteResult records that a Raft entry has its result, which may let the next entry be proposed. It
+// also records how long clients have waited for a commit.
 func (t *Term) noteResult(p *proposal, committed bool) {
 	now, messages := time.Now(), 0
 	for _, c := range p.changes {

@@ -11,7 +11,9 @@ import (
 	"qdrouter/broker/internal/raftrpc"
 )
 
-// An inbox checks the requests of the other members, and passes them to one Raft node.
+// An inbox receives the Raft RPCs of the other members and passes them to one Raft node. It answers
+// heartbeats itself, and refuses requests that the node must not see, such as for a vote while the
+// member is catching up.
 type inbox struct {
 	m          *Member
 	ctx        context.Context // ends with the node
@@ -100,8 +102,9 @@ func (transport) SetHeartbeatHandler(func(raft.RPC)) {}
 // Consumer implements raft.Transport.
 func (t transport) Consumer() <-chan raft.RPC { return t.inbox.requests }
 
-// checkRequest returns an error if Raft must not see a request. A request that fails checkOverlap
-// also fails the member.
+// checkRequest returns an error if Raft must not see a request: an election request while this
+// member is still catching up after joining, or entries that contradict the stored ones. The latter
+// also takes the member out of service.
 func (m *Member) checkRequest(log logReader, rpc raft.RPC) error {
 	switch rpc.Command.(type) {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest, *raft.TimeoutNowRequest:

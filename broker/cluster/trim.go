@@ -23,8 +23,8 @@ func logBudget(size, free, reserve int64) int64 {
 	return min(max((size+free-reserve)/4, reserve/16), maxLogSize)
 }
 
-// A trimmer keeps the log within its budget. Raft's own compaction is turned off, because it counts
-// entries instead of bytes.
+// A trimmer deletes the oldest entries of the Raft log to keep it within a size limit (see
+// logBudget). Raft's own compaction is turned off, because it counts entries instead of bytes.
 type trimmer struct {
 	m        *Member
 	segments *raftlog.Log

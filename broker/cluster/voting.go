@@ -72,9 +72,9 @@ func (t transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *
 	return t.redialer.RequestPreVote(id, to, req, resp)
 }
 
-// requestPromotion ends the joining of a member that has caught up, and then asks the leader to
-// make it a voter. In the other order, a leader that fails in between would leave a voter that
-// refuses to elect a successor. A failure of the request is only logged.
+// requestPromotion lets a newly joined member take part in elections once it has caught up, and
+// then asks the leader to make it a voter. In the other order, a leader that fails in between would
+// leave a voter that refuses to elect a successor. A failure of the request is only logged.
 func (m *Member) requestPromotion(node *raft.Raft) {
 	id := raft.ServerID(m.opt.Member)
 	logged, leader := node.LeaderWithID()
