@@ -54,7 +54,8 @@ type Directory struct {
 	awaitsTopic  *bool // caches AwaitsTopic; nil = not computed; stale if changes.AffectNames()
 }
 
-// Changes says what has happened since the last call of [Directory.Update].
+// Changes says which parts of the router's knowledge of queues and topics have changed since the
+// last call of [Directory.Update], so that the router can resolve names again and save its state.
 type Changes struct {
 	Names map[string]struct{} // these names may resolve differently
 	All   bool                // every name may resolve differently
@@ -172,7 +173,8 @@ func (d *Directory) scheduleSweep() {
 	}
 }
 
-// ensure returns the list of a header, and adds an empty one if there is none.
+// ensure returns the broker's list of names that a header identifies, and adds an empty one if
+// there is none.
 func (d *Directory) ensure(h Header) *list {
 	l := d.lists[h.ID]
 	if l == nil {
@@ -275,7 +277,8 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	return true
 }
 
-// raise gives a list that this router has changed a new version. The clock keeps it above the
+// raise gives a broker's list of names that this router has changed a higher version, so that it is
+// saved and sent to the peers. The version is at least the current time, which keeps it above the
 // versions that a restart has lost.
 func (d *Directory) raise(l *list) {
 	l.version = max(l.version+1, l.shown+1, uint64(d.Now()))

@@ -158,7 +158,8 @@ func (d *Directory) expirePredecessors(next *list) {
 	}
 }
 
-// A Broker describes one list, for management.
+// A Broker describes, for management, one broker that this router knows of: whether it is online,
+// and how many queues, topics and templates it has.
 type Broker struct {
 	ID           ID
 	Host         queuelink.Host

@@ -35,7 +35,8 @@ func parseAnnouncement(rec queuelink.Record) (Announcement, bool) {
 	return Announcement{ID(id), version}, err == nil && id != ""
 }
 
-// Announcement returns what the host of a list announces. ok is false if there is no such list.
+// Announcement returns the ID and current version of a broker's list of names, which the broker
+// advertises to the network. ok is false if the list is unknown or forgotten.
 func (d *Directory) Announcement(id ID) (_ Announcement, ok bool) {
 	l := d.lists[id]
 	if l == nil || l.forgotten {
@@ -81,10 +82,11 @@ func (d *Directory) IsReachable(name queuelink.Host) bool {
 	return h != nil && h.reachable
 }
 
-// maxMembers bounds the hosts that a cluster's list remembers.
+// maxMembers bounds how many member brokers this router remembers for one cluster.
 const maxMembers = 16
 
-// noteMember remembers that a host belongs to the cluster of a list.
+// noteMember remembers that a broker is a member of the cluster whose names l lists. It does
+// nothing if l is not a cluster's list.
 func (l *list) noteMember(name queuelink.Host) {
 	if l.Term != 0 && !slices.Contains(l.members, name) {
 		l.members = append(l.members[max(0, len(l.members)+1-maxMembers):], name)
@@ -137,7 +139,8 @@ func (d *Directory) setRestricted(restricted bool) {
 	}
 }
 
-// ListAt returns the ID of the list that a host announces, or "".
+// ListAt returns the ID of the list of queues and topics that a broker advertises as its own or its
+// cluster's, or "".
 func (d *Directory) ListAt(name queuelink.Host) ID {
 	if h := d.hosts[name]; h != nil {
 		return h.announcement.ID
@@ -233,8 +236,8 @@ func (d *Directory) supersede(observed, l *list) {
 	}
 }
 
-// moveHost updates d.serving for a host that served the lists in from, and now serves the lists in
-// to. A list that loses its last host goes offline.
+// moveHost records that a broker, which was reachable for the lists of names in from, is now
+// reachable for those in to. A list that loses its last reachable broker goes offline.
 func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 	d.changes.All = true
 	for _, id := range to {

@@ -35,7 +35,7 @@ const (
 	deleted       // no queue exists; the entry only proves a promotion or acknowledges a name (see shadow.go)
 )
 
-// An Entry is everything that a broker states about one name.
+// An Entry describes one queue, topic or template in a broker's list of names.
 type Entry struct {
 	Role      Role
 	Topic     bool
@@ -68,7 +68,8 @@ func (e *Entry) serves() bool { return e.Role == Live || e.Role == Draining }
 // template has created.
 func (e Entry) meetsTemplates() bool { return e.OfTemplate && (e.Topic || e.Queue != 0) }
 
-// An Author says who has written a list.
+// An Author says who has written a broker's list of queues and topics: the broker itself, or a
+// router that has derived the list from the broker's flooded records.
 type Author uint8
 
 // The authors.
@@ -78,7 +79,8 @@ const (
 	ByObserver        // a router that gets only the broker's records; each such router writes its own version
 )
 
-// A Header describes the broker of a list.
+// A Header identifies and describes the broker or cluster to which a list of queues and topics
+// belongs.
 type Header struct {
 	ID     ID
 	Host   queuelink.Host // the broker and its router; for a cluster, the leader that stated the list
@@ -101,7 +103,8 @@ func (h *Header) decidesLike(o *Header) bool {
 	return h.Host == o.Host && h.Store == o.Store && h.Dispensable == o.Dispensable && slices.Equal(h.Logs, o.Logs) && slices.Equal(h.Follows, o.Follows)
 }
 
-// A stamp identifies one state of a list. The zero value means no list.
+// A stamp identifies one state of a broker's list of names. Routers compare stamps to find out
+// which of them has the newer list. The zero value means no list.
 type stamp struct {
 	version   uint64
 	forgotten bool   // the version was cancelled, and the list is a tombstone
@@ -155,14 +158,15 @@ type list struct {
 	merges    map[Key]Merge // the topics of a local list whose subscriptions must be copied to another broker
 }
 
-// A change is one step in the history of a list.
+// A change records that one entry of a broker's list of names has changed, so that a peer with an
+// earlier state of the list can be sent only the difference.
 type change struct {
 	before uint64 // the list's digest before the change
 	key    Key
 }
 
-// minHistory is the number of changes that even a short list remembers. A longer one remembers an
-// eighth of its length.
+// minHistory is the number of recent changes that even a short list of names remembers, in order to
+// send peers only the difference. A longer list remembers an eighth of its length.
 const minHistory = 256
 
 func hashOf(key Key, e *Entry) uint64 {

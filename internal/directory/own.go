@@ -14,7 +14,8 @@ const (
 	deposedPatience = 10_000
 )
 
-// State makes this router the author of a list, and replaces its header and entries in one step.
+// State publishes the complete list of a local broker's queues, topics and templates. It makes this
+// router the list's author, and replaces its header and entries in one step.
 func (d *Directory) State(h Header, entries map[Key]Entry) {
 	l := d.ensure(h)
 	if !l.owned { // the claims and receipts of a newly owned list must be checked again
@@ -112,8 +113,8 @@ func (d *Directory) restoreLineages() {
 	}
 }
 
-// Release ends this router's authorship of a list, which stays as it is. A cluster's next leader
-// continues it.
+// Release stops this router from writing a broker's list of names, and leaves its entries as they
+// are. A cluster's next leader continues the list.
 func (d *Directory) Release(id ID) {
 	l := d.lists[id]
 	l.owned, l.restateAt = false, 0

@@ -13,7 +13,8 @@ import (
 // This file exchanges lists with one neighbouring router (QUEUE 2.4). Each direction is an ordered
 // stream of items.
 
-// A Relation is what a peer is to this router.
+// A Relation says whether a neighbouring router is a fellow interior router, this edge router's
+// interior router, or an edge router.
 type Relation uint8
 
 // The relations.
@@ -89,8 +90,8 @@ func (p *Peer) Speaks() bool { return p.opened || p.summarized || !p.d.IsEmpty()
 // Synchronized reports whether the peer has finished sending its initial lists.
 func (p *Peer) Synchronized() bool { return p.ended }
 
-// Informed reports whether the peer knew a broker when the exchange began, and has passed on what
-// it knows.
+// Informed reports whether the peer knew a broker when the exchange began, and keeps back no list
+// of queues and topics that this router may need; see [Peer.Withholds].
 func (p *Peer) Informed() bool { return p.informed && !p.Withholds() }
 
 // Withholds reports whether the peer is an edge router whose summary names a list that this router
@@ -190,7 +191,8 @@ func (p *Peer) refill() bool {
 	return len(p.out) > 0
 }
 
-// lacks reports whether a list must be sent to the peer.
+// lacks reports whether a broker's list of names must be sent to the peer: normally, if the peer
+// has an older version or none.
 func (p *Peer) lacks(l *list) bool {
 	has, known := p.has[l.ID]
 	switch {
@@ -300,7 +302,9 @@ func (p *Peer) receiveHave(id ID, s stamp) {
 	}
 }
 
-// noteUplink records that an interior router has had a list, which may be nil.
+// noteUplink records, at an edge router, that the peer is an interior router that has had a
+// broker's list of names. The edge router passes other routers' lists only to such interior
+// routers, because its uplinks may be in different networks. l may be nil.
 func (p *Peer) noteUplink(l *list) {
 	if p.relation == Uplink && l != nil && !slices.Contains(l.uplinks, p.router) {
 		l.uplinks = append(l.uplinks, p.router)
@@ -308,7 +312,8 @@ func (p *Peer) noteUplink(l *list) {
 	}
 }
 
-// merge applies a complete update, if it takes precedence over the list that this router has.
+// merge applies a completely received update of a broker's list of names, if it takes precedence
+// over the list that this router has.
 func (p *Peer) merge(u *update) {
 	d, l := p.d, p.d.lists[u.ID]
 	if p.has[u.ID].less(u.stamp) {

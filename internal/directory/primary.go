@@ -60,16 +60,18 @@ func (h *Holder) isCopyOf(o *Holder) bool {
 	return h.wasReplicaOf(&o.Entry, o.list) || o.wasReplicaOf(&h.Entry, h.list)
 }
 
-// follows reports whether o claims the topic and is the primary that h names in CopiedTo. A
-// promoted replica of that primary may lack the latest subscriptions, so h must merge with it. The
-// replica therefore counts only while h is remote and offline, so that publishers do not wait for
-// h.
+// follows reports whether o asks to receive the topic's published messages, and is the broker to
+// which h has copied its subscriptions (CopiedTo). A promoted replica of that broker may lack the
+// latest subscriptions, so h must copy them again. The replica therefore counts only while h is
+// remote and offline, so that publishers do not wait for h.
 func (h *Holder) follows(o *Holder, holders []Holder) bool {
 	isPredecessor := func(p Holder) bool { return p.is(h.CopiedTo) && o.isCopyOf(&p) }
 	return o.statesClaim() && (o.is(h.CopiedTo) || (len(h.Online) == 0 && !h.list.owned && slices.ContainsFunc(holders, isPredecessor)))
 }
 
-// succession is -1 if the holder was promoted in place of a primary, 1 in place of a secondary, and
+// succession returns a sort key that lets a promoted replica inherit its predecessor's rank among
+// the brokers that ask for a topic's published messages. It is -1 (first) if the predecessor asked
+// for these messages itself, 1 (last) if it had copied its subscriptions to another broker, and
 // otherwise 0.
 func (h *Holder) succession(holders []Holder) (order int) {
 	for _, p := range holders {
@@ -87,9 +89,9 @@ func (h *Holder) succession(holders []Holder) (order int) {
 func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
 
 // inheritUse returns e with the Use and CopiedTo that l already records for the same topic. A topic
-// that has subscriptions when it starts to serve claims the publishes, because no other broker is
-// known to have those subscriptions. A subscribed topic that is first listed as a standby inherits
-// its template's claim.
+// that has subscriptions when it starts to serve asks to receive the published messages, because no
+// other broker is known to have those subscriptions. A subscribed topic that is first listed as a
+// standby asks for them if its template does.
 func (l *list) inheritUse(key Key, e Entry) Entry {
 	old := l.entries[key]
 	same := e.Topic && old.Topic && old.Since == e.Since
@@ -103,9 +105,9 @@ func (l *list) inheritUse(key Key, e Entry) Entry {
 	return e
 }
 
-// awaitSwitchover marks a primary that has been handed over as live but offline, while none of its
-// replicas serves the topic. Publishers then wait for the promotion, instead of moving to an
-// unrelated broker that also serves the topic.
+// awaitSwitchover handles a topic whose receiving broker has handed it over to a replica that does
+// not serve it yet: it marks that broker as live but offline. Publishers then wait for the
+// promotion, instead of moving to an unrelated broker that also serves the topic.
 func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	for i := range holders {
 		primary := &holders[i]
@@ -287,8 +289,9 @@ func (d *Directory) reviewClaim(l *list, key Key) bool {
 	return e != l.entries[key] && d.set(l, key, &e)
 }
 
-// A Merge is a task for a local broker whose claim to a topic ranks below the claim of another,
-// online broker: it must copy its durable subscriptions to the broker at To.
+// A Merge is a task for a local broker that asks for a topic's published messages, but ranks below
+// another, online broker that also does: it must copy its durable subscriptions to the broker at
+// To.
 type Merge struct {
 	List ID
 	Key
@@ -297,8 +300,9 @@ type Merge struct {
 	topic  Ref
 }
 
-// Merges returns the pending merges of a local broker's list. For each, the list's broker must copy
-// the topic's durable subscriptions, and then call [Directory.Yield].
+// Merges returns the topics whose durable subscriptions the local broker with this list must copy
+// to the broker that is to receive their published messages. After each copy, call
+// [Directory.Yield].
 func (d *Directory) Merges(id ID) iter.Seq[Merge] { return maps.Values(d.lists[id].merges) }
 
 // IsDue reports whether a local broker must still copy a topic's subscriptions to another broker;
@@ -327,10 +331,10 @@ func (d *Directory) Yield(m Merge) {
 	}
 }
 
-// ConfirmMerge calls [Directory.Confirm] for the list of a merge's winner, so that subscribers
-// attach to that broker before publishers do. If routers cannot compare versions of the winner's
-// list, because it is observed or this router is restricted, the merging broker's list is confirmed
-// instead.
+// ConfirmMerge starts to confirm that all routers know the broker to which a topic's subscriptions
+// are copied, so that subscribers attach to it before publishers do. It calls [Directory.Confirm]
+// for that broker's list. If routers cannot compare versions of that list, because it is derived
+// from records or this router is restricted, the copying broker's list is confirmed instead.
 func (d *Directory) ConfirmMerge(id string, m Merge) {
 	if l := d.lists[m.winner]; l != nil && l.Author != ByObserver && !d.restricted {
 		d.Confirm(id, m.winner)

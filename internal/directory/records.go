@@ -11,8 +11,8 @@ import (
 // This file writes lists for brokers that cannot state their own, from their records about names
 // (QUEUE 2.9, 2.10).
 
-// A Source identifies the records from which one list is derived: the records of one host, under
-// one sponsor or none.
+// A Source identifies the flooded records from which a router derives one broker's list of names:
+// those of one broker and, at a restricted edge router, one user and group.
 type Source struct {
 	Host queuelink.Host
 	// Sponsor names the user and group of the restricted edge router that has sent the records. It
@@ -33,7 +33,8 @@ const sponsoredPrefix = "edge-"
 
 func (id ID) isSponsored() bool { return strings.HasPrefix(string(id), sponsoredPrefix) }
 
-// listOf returns the header of the list that a source's records change now.
+// listOf returns the header of the list of names that is currently derived from a broker's flooded
+// records.
 func (d *Directory) listOf(s Source) Header {
 	header := Header{ID: s.ID(), Host: s.Host, Author: ByObserver, Dispensable: true}
 	if s.Sponsor != "" {
@@ -44,7 +45,8 @@ func (d *Directory) listOf(s Source) Header {
 	return header
 }
 
-// A Presence says whether a record exists, or else how it disappeared.
+// A Presence says whether a broker's flooded record exists, or else how it disappeared. That
+// decides whether the name is removed: a lost route does not mean that a queue was deleted.
 type Presence uint8
 
 // The presences.
@@ -55,11 +57,13 @@ const (
 	Lost               // the connection or route that delivered the record was lost
 )
 
-// completeAfter is how long, in milliseconds, a host must be online until its records count as
-// complete.
+// completeAfter is how long, in milliseconds, a broker must be online until all its flooded records
+// are assumed to have arrived. Names without a record are then removed from the list derived from
+// them.
 const completeAfter = 5000
 
-// kinds is a set of the kinds of records about one key.
+// kinds is a bit set of what a broker's flooded records say about one name: its role, whether it is
+// a topic, and whether the broker asks for its published messages.
 type kinds uint8
 
 const (
@@ -126,7 +130,8 @@ func (k kinds) entry() Entry {
 	return e
 }
 
-// A source collects the records of a Source until transcribe applies them to a list.
+// A source collects one broker's flooded records about queues and topics, until transcribe applies
+// them to the list of names that this router derives for that broker.
 type source struct {
 	Source
 	heard   map[Key]kinds
@@ -214,7 +219,8 @@ func (d *Directory) isOfFollower(l *list) bool {
 	return l.Author == ByObserver && h != nil && !h.reachable && h.announcement.Version == 0 && d.isOnline(h.announcement.ID)
 }
 
-// transcribe applies the changes of a source's records to its list.
+// transcribe updates the list of names that this router derives from a broker's flooded records,
+// after these have changed. It does nothing while the broker's own, current list is known.
 func (d *Directory) transcribe(s *source) {
 	h := d.hosts[s.Host]
 	if h == nil || s.Sponsor != "" {
@@ -297,8 +303,9 @@ func (d *Directory) entryToList(s *source, h *host, key Key, removed bool) *Entr
 // 2000.
 func SinceOf(milliseconds int64) int64 { return max(1, (milliseconds-946_684_800_000)/10) }
 
-// write applies entries, in which nil is a removal, to the list of a source. It creates the list if
-// there is an entry to add, or if a sponsored host is online.
+// write applies entries, in which nil is a removal, to the list of names derived from a broker's
+// flooded records. It creates the list if there is an entry to add, or if the broker is online at a
+// restricted edge router.
 func (d *Directory) write(s *source, entries map[Key]*Entry) {
 	header := d.listOf(s.Source)
 	l, changed := d.lists[header.ID], false

@@ -29,8 +29,8 @@ type Holder struct {
 // OfflineSince returns the time since which this router has not reached a holder that is offline.
 func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
 
-// IsFollower reports whether a holder is the follower of an online cluster whose leader lacks the
-// name.
+// IsFollower reports whether a broker that has a name is only a follower in an online cluster whose
+// leader lacks that name.
 func (d *Directory) IsFollower(h *Holder) bool { return d.isOfFollower(h.list) }
 
 // A Name is the result of resolving a queue, topic or template: the brokers that host it, in order
@@ -147,7 +147,9 @@ func (d *Directory) rankHolders(holders []Holder) []Holder {
 	return holders
 }
 
-// standsIn reports whether clients use h and ignore o.
+// standsIn reports whether clients use broker h and ignore o, which has the same name. That is so
+// if h is the current state of the same broker, store or cluster, or if h serves the name online
+// while o is offline and need not be waited for.
 func (h *Holder) standsIn(o *Holder) bool {
 	online, observed := len(h.Online) > 0, h.list.Author == ByObserver
 	switch {
@@ -201,9 +203,10 @@ func (d *Directory) fencesAnother(l *list, key Key) bool {
 	})
 }
 
-// outranks reports whether l's template is used instead of o's. Two sites that both have a
-// replicated template in their files are both live until a bridge has connected, and would each
-// create its queues.
+// outranks reports whether l's template is used instead of o's. Two sites that both configure a
+// replicated template are both live until a bridge has connected, and would each create its queues.
+// The higher epoch wins, then the site that does not replicate from the other, then the older
+// template.
 func (l *list) outranks(o *list, key Key) bool {
 	if l == o || !key.Template {
 		return false
@@ -219,14 +222,14 @@ func (l *list) follows(o *list) bool {
 	return slices.ContainsFunc(l.Follows, func(address string) bool { return slices.Contains(o.Logs, address) })
 }
 
-// Temporary returns the Name of a temporary node, which no list has. online are the reachable hosts
-// that may have it.
+// Temporary returns the lookup result for a temporary queue or topic, which brokers do not list in
+// the directory. online are the reachable brokers that may have it.
 func Temporary(name string, topic bool, online []queuelink.Host) *Name {
 	return &Name{Key: Key{Name: name}, Holders: []Holder{{Entry: Entry{Topic: topic}, Online: online, list: &list{}}}}
 }
 
-// External returns the Name of a queue at external brokers, which no list has. online are its
-// reachable shards.
+// External returns the lookup result for a queue at external brokers, which is not listed in the
+// directory. online are its reachable shards.
 func External(name string, online []queuelink.Host) *Name {
 	n := Temporary(name, false, online)
 	n.Holders[0].external = true
@@ -327,7 +330,8 @@ func (n *Name) awaits(l *list) bool {
 	return slices.ContainsFunc(used, func(h *Holder) bool { return h.list == l }) || (len(used) == 0 && n.Holders[0].list == l)
 }
 
-// TopicHosts returns the reachable hosts that may have subscriptions.
+// TopicHosts returns the reachable brokers that serve a topic or topic template, and so may have
+// subscriptions.
 func (d *Directory) TopicHosts() (hosts []queuelink.Host) {
 	for _, l := range d.lists {
 		if l.topics > 0 {
@@ -404,7 +408,8 @@ func (d *Directory) StandingOf(id ID, key Key) Standing {
 	return Standing{}
 }
 
-// Contested returns the keys that several brokers may have.
+// Contested returns the names and template prefixes that several brokers list, or that may compete
+// with another broker's template. Only these can be in conflict.
 func (d *Directory) Contested() iter.Seq[Key] { return maps.Keys(d.contested) }
 
 // A Conflict is a name that two brokers define in incompatible ways.

@@ -40,7 +40,8 @@ func (l *list) lacksReceipt(key Key) bool {
 	return !listed && !seen
 }
 
-// castsShadow reports whether a broker has declared a topic or topic template with the key.
+// castsShadow reports whether a broker has explicitly declared a topic or topic template with the
+// key. Such a key may hide topics that other brokers' templates have created.
 func (d *Directory) castsShadow(key Key) bool {
 	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
 		e := l.entries[key]

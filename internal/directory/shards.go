@@ -57,8 +57,9 @@ func (d *Directory) Shards(n *Name) []Shard {
 	return shards
 }
 
-// shardName returns the id of the cluster that a list is about, or else its host. A router may have
-// only an observer's list of a member.
+// shardName returns the name by which all routers identify the shard of a list's broker: the id of
+// its cluster, or else its host. The cluster is looked up if the list was only derived from a
+// member's records.
 func (d *Directory) shardName(l *list) string {
 	id := l.ID
 	if l.Author != ByBroker {

@@ -10,8 +10,8 @@ import (
 // This file tells a store that has moved from one that was copied (QUEUE 2.14). Their files are the
 // same, but only a copy can be online together with its original.
 
-// noteCopies records the other online lists that have the same host or store as the online list l,
-// and so are copies of it.
+// noteCopies records the other online lists whose brokers run at another host on a store related to
+// that of the online list l. Being online together proves that the store was copied, and not moved.
 func (d *Directory) noteCopies(l *list) {
 	l.copies = slices.DeleteFunc(l.copies, func(id ID) bool { return d.lists[id] == nil })
 	reachable := func(name queuelink.Host) bool { return d.hosts[name].reachable } // d.serving lags while the hosts are updated
@@ -28,8 +28,8 @@ func (l *list) isCopyOf(o *list) bool {
 	return slices.Contains(l.copies, o.ID) || slices.Contains(o.copies, l.ID)
 }
 
-// AreCopies reports whether the brokers of two lists have the same host or store id, and have been
-// online together.
+// AreCopies reports whether the brokers of two lists run on copies of one store: their store ids
+// are related, and they have been online together at different hosts.
 func (d *Directory) AreCopies(a, b ID) bool {
 	l, o := d.lists[a], d.lists[b]
 	return l != nil && o != nil && l.isCopyOf(o)

@@ -18,8 +18,9 @@ type Stray struct {
 	At       *Holder
 }
 
-// A strayIndex finds a template's strays (wildcards subscribed at a broker other than its primary)
-// without a scan of the lists. It is valid after each [Directory.Update].
+// A strayIndex finds, without a scan of the lists, the wildcards under a template whose
+// subscriptions are at a broker other than the one that receives the template's published messages.
+// It is valid after each [Directory.Update].
 type strayIndex struct {
 	// wildcards holds each listed wildcard's template if the wildcard is at the wrong broker, and
 	// else the zero Key.

@@ -31,7 +31,8 @@ func (n *Name) primaryList() *list {
 	return n.Holders[0].list
 }
 
-// A surveyedTemplate is a topic template of one of this router's brokers.
+// A surveyedTemplate is a local broker's topic template that is being checked for topics that its
+// wildcard subscriptions miss, because their messages are published to another broker.
 type surveyedTemplate struct {
 	prefix  string
 	primary *list
@@ -94,8 +95,8 @@ func (d *Directory) TopicsBeyond() map[string][]Key {
 	return beyond
 }
 
-// reaches reports whether a topic or topic template may take publishes from the template's
-// wildcards.
+// reaches reports whether wildcard subscriptions under the template could match a topic, or the
+// topics of another template.
 func (t *surveyedTemplate) reaches(key Key) bool {
 	if key.Template {
 		return t.scope.YieldsTo(key.Name)

@@ -12,8 +12,8 @@ import (
 // HasTemplates reports whether any broker has a template.
 func (d *Directory) HasTemplates() bool { return d.templates.Len() > 0 }
 
-// routeGrace is how long a removed template's link routes may remain, because the routing protocol
-// is slower than the lists.
+// routeGrace is how long, in milliseconds, a link route is still attributed to a template that was
+// removed. The routing protocol withdraws the route later than the directory learns of the removal.
 const routeGrace = 30_000
 
 func (d *Directory) matchTemplate(name string) (Key, bool) {
@@ -121,8 +121,9 @@ func (d *Directory) Shadows(name, prefix string) bool {
 	})
 }
 
-// MayShadow reports whether a change to a name can concern a queue or topic that one of a list's
-// templates has created.
+// MayShadow reports whether a change to a name could hide a queue or topic that the templates of
+// the broker with this list have created: the broker has templates, the name matches one in the
+// network, and the broker has not declared the name itself.
 func (d *Directory) MayShadow(name string, id ID) bool {
 	l := d.lists[id]
 	if l == nil || l.templates.Len() == 0 {

@@ -2,9 +2,10 @@ package directory
 
 import "qdrouter/internal/queuelink"
 
-// A wave finds out when all reachable routers can use a version of a list (QUEUE 2.8). A router
-// passes the first probe of a wave on to its other peers. It answers that probe when they have
-// answered and it can use the list itself. It answers any later probe at once.
+// A wave is a network-wide round of probes that finds out when all reachable routers can use a
+// version of a broker's list of names (QUEUE 2.8). A router passes the first probe of a wave on to
+// its other peers. It answers that probe when they have answered and it can use the list itself. It
+// answers any later probe at once.
 type wave struct {
 	Announcement
 	parent  *Peer // the peer that sent the first probe; nil at the router that has started the wave

@@ -2,8 +2,9 @@ package directory
 
 import "strings"
 
-// A Waypoint describes the waypoint of a queue or topic at one of this router's brokers, whether or
-// not the router has created that waypoint (QUEUE 4.4).
+// A Waypoint describes, for management, the address configuration and autolinks that route an
+// address's messages through a queue or topic at one of this router's brokers, whether or not the
+// router has created them (QUEUE 4.4).
 type Waypoint struct {
 	Broker, Name    string
 	Out, In         bool         // whether there is an autolink to the broker, and one from the broker
@@ -13,7 +14,8 @@ type Waypoint struct {
 	Deleted         WaypointRows // the rows that management requests have deleted
 }
 
-// WaypointRows is a set of the rows that management derives for a waypoint.
+// WaypointRows is a set of the management entities that are derived for a local queue or topic: its
+// address configuration and its two autolinks.
 type WaypointRows uint8
 
 // The rows of the address configuration and of the two autolinks.
@@ -23,8 +25,9 @@ const (
 	InRow
 )
 
-// AutoLinks reports which autolinks belong to the waypoint of an entry: out leads to the broker,
-// and in comes from it. e may be nil.
+// AutoLinks reports which autolinks connect a queue or topic to its address: out carries messages
+// to the broker, and in carries them from it. secondary means that the topic's messages are
+// published to another broker. e may be nil.
 func (e *Entry) AutoLinks(key Key, secondary bool) (out, in bool) {
 	if e == nil || key.Template || e.OfTemplate || !e.serves() {
 		return false, false
@@ -43,8 +46,8 @@ func (d *Directory) NamesWithPrefix(prefix string) (names []string) {
 	return names
 }
 
-// IsSecondary reports whether a holder of a topic has no autolink for publishes, because they go to
-// another broker.
+// IsSecondary reports whether a broker has a topic whose published messages go to another broker,
+// so that it has no autolink for them.
 func (d *Directory) IsSecondary(h *Holder, key Key) bool {
 	return h.Topic && !h.older && d.StandingOf(h.list.ID, key).Secondary
 }
