@@ -38,7 +38,8 @@ func (c Cause) Then(next Cause) Cause {
 	return c
 }
 
-// A Stage is how far a consumer has got with a delivery that returns without an outcome.
+// A Stage is how far a consumer got with a delivery that returns to its queue without an outcome.
+// It helps to decide whether the delivery counts as a failed attempt.
 type Stage uint8
 
 // The stages.
@@ -57,7 +58,8 @@ func AfterRollback(interrupted bool) Stage {
 	return RolledBack
 }
 
-// A Verdict is what happens to a returned message.
+// A Verdict says how a message that a consumer has left unsettled returns to its queue: whether it
+// is marked as redelivered, and whether it uses up a delivery attempt.
 type Verdict uint8
 
 // The verdicts.

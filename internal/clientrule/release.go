@@ -18,15 +18,18 @@ type ReleasePolicy struct {
 	DeadLetters   bool   // the queue has a dead-letter address
 }
 
-// A ReleaseVerdict is what a release means for its message.
+// A ReleaseVerdict says whether a consumer's outcome released counts as a delivery attempt of the
+// message.
 type ReleaseVerdict uint8
 
 // The verdicts on a release.
 const (
-	Uncounted         ReleaseVerdict = iota // not a delivery attempt, although a repeated release gets the redelivery delay
-	KeptBeyondLimit                         // like Uncounted, but with a dead-letter address it would have been the last attempt
-	CountedIfRecorded                       // a delivery attempt, if the message has space to record that it was a release
-	Counted                                 // a delivery attempt, like any failure
+	Uncounted ReleaseVerdict = iota // not a delivery attempt, although a repeated release gets the redelivery delay
+	// KeptBeyondLimit is not a delivery attempt. The message was released often enough to reach
+	// maxDeliveryAttempts, but stays because its queue has no dead-letter address.
+	KeptBeyondLimit
+	CountedIfRecorded // a delivery attempt, if the message has space to record that it was a release
+	Counted           // a delivery attempt, like any failure
 )
 
 // Judge returns whether a release counts as a delivery attempt, given how often the link has
@@ -95,7 +98,9 @@ const (
 	minReleases     = 64 // entries that a link may have without spare memory
 )
 
-// Note records a release, and returns how often the link has now repeated it for this message.
+// Note records that the consumer has released a message, and returns how often it had released the
+// same message on this link before. It returns 0 if the release may merely return a prefetched
+// message, or if the queue's settings ignore releases.
 func (r *Releases) Note(h ReleaseHost, p ReleasePolicy, e Released) (repeats uint16) {
 	matters := !p.Never && (p.MaxAttempts > 0 || p.Delays)
 	mayBeFailure := e.ByApplication && !e.Stopping && e.Stage == Held
@@ -140,7 +145,7 @@ func (r *Releases) Size() int64 {
 	return int64(r.table.capacity) * releaseOverhead
 }
 
-// Forget drops all releases, and their charge.
+// Forget clears the record of which messages the link has released, and refunds its memory.
 func (r *Releases) Forget(h ReleaseHost) {
 	if r.table != nil {
 		h.Charge(-r.Size())

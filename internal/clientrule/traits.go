@@ -50,9 +50,9 @@ func TraitsOf(properties amqp.Map) Traits {
 // product.
 const protonChannelMax = 32767
 
-// AnswersBarrier reports whether the peer with this open answers [amqp.Session.Barrier] behind its
-// buffered messages. Other libraries ignore a session that the server begins, or close the
-// connection.
+// AnswersBarrier reports whether the peer with this open answers an empty session that the server
+// begins ([amqp.Session.Barrier]) only after sending its buffered messages. Proton does, and is
+// recognized by its channel-max. Other libraries ignore such a session, or close the connection.
 func AnswersBarrier(o *amqp.Open) bool { return o.ChannelMax == amqp.Some[uint16](protonChannelMax) }
 
 // IsProton reports whether the client with these traits and this open is Proton C. Qpid JMS has the

@@ -50,8 +50,9 @@ type Gate struct {
 	wakesReader   bool             // the client has not answered the round trip by which pollParked wakes the reader
 }
 
-// A manner is what the gate knows about whether a client answers barriers, by which it would show
-// that it has sent all messages for which it has credit.
+// A manner is what the gate knows about whether a client answers a barrier: an empty session that
+// the server begins. The answer shows that the client has sent all messages for which it has
+// credit.
 type manner uint8
 
 const (
@@ -287,7 +288,9 @@ func (g *Gate) giveAdvances(of *amqp.Session) {
 	g.conn.Prepare() // the flows precede the answer
 }
 
-// checkCommit fails or holds a commit that may have overtaken messages.
+// checkCommit handles a commit that may have overtaken messages still buffered in the client. It
+// delays the commit if the client's library can show when its buffers are empty, and otherwise
+// fails the transaction.
 func (g *Gate) checkCommit(via *amqp.Link, id string) {
 	var suspects []*sender
 	for _, s := range g.senders {

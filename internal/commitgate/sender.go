@@ -7,7 +7,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Credit says how much credit the gate may give a sender beyond what the link's owner grants.
+// Credit says how much extra credit the gate may give a client's sender, beyond what the router or
+// broker grants, so that the client sends its buffered messages ahead of a commit.
 type Credit uint8
 
 // The kinds of credit.
@@ -18,8 +19,8 @@ const (
 	Probe                 // the sender's address has no consumer, so the sender gets credit only at a barrier; see Parker
 )
 
-// A Sender is the Owner of a link on which the peer sends. It is asked with the connection's lock
-// held.
+// A Sender is the Owner of a link on which the client sends. It tells the gate how much extra
+// credit the link may get for a transaction. It is called with the connection's lock held.
 type Sender interface{ TransactionCredit() Credit }
 
 // advance is the credit that a sender gets for a transaction. It is a prime, so that no usual batch
@@ -185,5 +186,6 @@ func (s *sender) mayHaveMore() bool {
 	return s.arriving || (!s.link.Received().Before(s.atBarrier) && !hasDrained)
 }
 
-// isLost reports whether the owner has ended the link, and with it any buffered messages.
+// isLost reports whether the router or broker has detached the link before the client did, so that
+// messages which the client has buffered for it can no longer arrive.
 func (s *sender) isLost() bool { return s.link.LocalDetached() && !s.closed }

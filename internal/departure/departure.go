@@ -40,7 +40,8 @@ type Host interface {
 	Cut()
 }
 
-// A Peer is the other end of a Host's connection.
+// A Peer describes the client or router at the other end of a connection that is being closed
+// gracefully.
 type Peer struct {
 	Conn         *amqp.Conn
 	Transactions *Transactions // the connection's open transactions; may be nil
@@ -51,7 +52,8 @@ type Peer struct {
 	StopRelaying func() (inProgress bool)
 }
 
-// A Plan has the deadlines of a departure, counted from its start.
+// A Plan has the deadlines for closing a client's connection gracefully, counted from the start of
+// that procedure.
 type Plan struct {
 	Settle   time.Duration // the deadline for the client to finish its work
 	Transact time.Duration // replaces Settle while a transaction has not reached its commit, if it is later
@@ -59,8 +61,8 @@ type Plan struct {
 	Reason   string        // the description in the close frame; with "", Proton and rhea get no frame, and a half-close follows
 }
 
-// Within returns the plan of a departure that must end after limit. It leaves the last quarter to
-// the steps that follow the close.
+// Within returns the deadlines for a graceful close of a connection that must be complete after
+// limit. It leaves the last quarter to the steps that follow the close.
 func Within(limit time.Duration) Plan {
 	settle := min(settleTime, max(limit/2, time.Second))
 	return Plan{Settle: settle, Transact: min(settle/2+transactionTime, limit*3/4), Limit: limit}
@@ -117,7 +119,8 @@ type Departure struct {
 	halfClosed bool
 }
 
-// activity is the state of a connection at one moment.
+// activity is a snapshot of the unfinished work on a connection that is being closed. It decides
+// whether the close can proceed to its next phase.
 type activity struct {
 	working     bool // a session has messages to settle or a transaction to finish, and does not wait in a held commit
 	transacting bool // a working session uses transactions
@@ -136,8 +139,8 @@ func (d *Departure) Shorten(p Plan, now time.Duration) {
 // GivesCredit reports whether the client's senders still get credit.
 func (d *Departure) GivesCredit() bool { return d.phase == finishing }
 
-// Step advances the departure at the time now since its start, and reports whether it needs another
-// call.
+// Step advances the graceful close of the connection through every phase that is complete or has
+// timed out, and reports whether it needs another call. now is the time since the close started.
 func (d *Departure) Step(now time.Duration) (again bool) {
 	d.Host.Do(func() {
 		p := d.Host.Peer()

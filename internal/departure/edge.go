@@ -11,7 +11,9 @@ type EdgeLink struct {
 	Unsettled   bool // deliveries would lose their outcomes at the close, which is due
 }
 
-// StaysBound reports whether the link still gets new messages.
+// StaysBound reports whether the link to the edge router still gets new messages. A multicast link
+// always does. Any other link does only if the messages have no other destination, and it has no
+// backlog or unsettled deliveries that must finish before the close.
 func (l EdgeLink) StaysBound() bool {
 	return l.Multicast || !(l.Replaceable || l.Backlog || l.Unsettled)
 }

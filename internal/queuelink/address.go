@@ -35,8 +35,8 @@ const addressPrefix = "$broker/"
 // Prefix returns the link route prefix that covers every link to the host.
 func (h Host) Prefix() string { return addressPrefix + string(h) }
 
-// An Address is the terminus address of a broker link. Exactly one of Queue, Client and Claimant is
-// set.
+// An Address is the terminus address of a link that a router attaches to a broker on behalf of a
+// client. Exactly one of Queue, Client and Claimant is set.
 type Address struct {
 	Host     Host
 	Queue    string // the link sends to this queue or receives from it
@@ -55,7 +55,8 @@ func (a Address) String() string {
 	return a.Host.Prefix() + "/queue/" + a.Queue
 }
 
-// Reserved reports whether an address is in the name space of broker links, well formed or not.
+// Reserved reports whether an address starts with "$broker/", the prefix of the links that routers
+// attach to brokers, well formed or not.
 func Reserved(address string) bool { return strings.HasPrefix(address, addressPrefix) }
 
 // ParseAddress parses the terminus address of a broker link.

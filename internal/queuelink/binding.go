@@ -27,13 +27,15 @@ func IsLoss(err *amqp.Error) bool {
 // SendInDoubt is the condition of a rejected message that may have been stored.
 const SendInDoubt amqp.Symbol = "qd:send-in-doubt"
 
-// A LinkID identifies one broker link in the network.
+// A LinkID identifies, in the whole network, one link that a router has attached to a broker on
+// behalf of a client's link.
 type LinkID struct {
 	Binding string // a random id, the same for all broker links of one client link and queue
 	Serial  uint64 // numbers the successive broker links of the same Binding
 }
 
-// A Binding is the link property by which a broker link names the client link that it serves.
+// A Binding is the link property by which a router's link to a broker names the client link that it
+// serves, so that the broker can recognize the replacement of a lost link.
 type Binding struct {
 	LinkID
 	Generation uint64 // counts the lost broker links; a link replaces those of lower generations
@@ -164,7 +166,8 @@ func ResumesAnother(a *amqp.Attach) bool {
 	return inquires || to.Claimant != ""
 }
 
-// IsLeaving reports whether a link to the address is a broker link for a client that has left.
+// IsLeaving reports whether an attach to the address is a router's link to a broker for a client
+// that has already detached; see [Binding.Leaving].
 func IsLeaving(a *amqp.Attach, address string) bool {
 	if _, ok := ParseAddress(address); !ok {
 		return false

@@ -10,8 +10,8 @@ import (
 // ones have ended (QUEUE 3.17).
 const propertyPlaces amqp.Symbol = "qd.browsed"
 
-// A Place is a browser's latest message among those of one shard and priority. It is encoded as a
-// [Mark].
+// A Place is a queue browser's position: the latest message that it has received among those of one
+// shard and priority. It is encoded as a [Mark].
 type Place struct {
 	Shard    uint64 // identifies the broker's part of the queue; see ShardID
 	Priority uint8
@@ -19,7 +19,8 @@ type Place struct {
 	Arrived  int64
 }
 
-// ShardID returns the [Place.Shard] for the id of a store or the name of a lineage.
+// ShardID hashes a broker's store id, or the name that a queue shares with its replicas, into the
+// [Place.Shard] under which a browser's position is saved.
 func ShardID(name string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(name))

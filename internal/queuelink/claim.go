@@ -39,7 +39,7 @@ func NewMark(seq uint64, arrived int64, suspect uint8) Mark {
 // Arrived returns the arrival time of the message, in Unix milliseconds.
 func (m Mark) Arrived() int64 { return int64(m.Stamp & (1<<arrivedBits - 1)) }
 
-// Suspect returns how many possible deliveries the message had when it was sent.
+// Suspect returns how often the message may already have been delivered before this delivery.
 func (m Mark) Suspect() uint8 { return uint8(m.Stamp >> arrivedBits) }
 
 const (

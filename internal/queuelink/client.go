@@ -2,7 +2,8 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// A Client identifies the client of a broker link to an operator. Nothing is decided by it.
+// A Client tells a broker which client a router's link serves, for display to an operator. Nothing
+// is decided by it.
 type Client struct {
 	Router          string
 	Connection      uint64 // the management identity of the client's connection at Router

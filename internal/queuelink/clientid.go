@@ -36,8 +36,9 @@ type IDClaim struct {
 	Heard         bool // the claim answers ErrIDContested: the client is alive
 }
 
-// Outranks reports whether the claim gets the id instead of its holder, if both clients are alive
-// (QUEUE 10.4).
+// Outranks reports whether the connection that requests a client id gets it instead of the
+// connection that holds it, if both clients are alive (QUEUE 10.4). The older connection wins,
+// unless it has set CloseExisting and both have the same user.
 func (c *IDClaim) Outranks(holder *IDClaim) bool {
 	if c.Opening || c.Since >= holder.Since {
 		return holder.CloseExisting && c.User == holder.User
@@ -45,8 +46,8 @@ func (c *IDClaim) Outranks(holder *IDClaim) bool {
 	return !c.CloseExisting || c.User != holder.User
 }
 
-// Properties returns the properties of a link that carries the claim to the registrar, which is the
-// router of the broker to.
+// Properties returns the link properties that carry the request for a client id to the router that
+// arbitrates such ids, which is the router of the broker to.
 func (c *IDClaim) Properties(to Host) amqp.Raw {
 	fields := amqp.List{string(to), c.Tenant, c.ID, c.User, c.Token, c.Since, c.CloseExisting, c.Opening, c.Heard}
 	return amqp.AppendValue(nil, amqp.Map{{Key: ClientIDs, Value: fields}})

@@ -15,10 +15,10 @@ import (
 // tracking link of an edge router whose autolinks may have private links.
 const PrivateLinks amqp.Symbol = "qd.private-links"
 
-// ExternalHost returns the host for one autolink on one connection, as
-// ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node names the broker's queue, and number tells hosts
-// apart that would be equal. Unless endpoint is "", NUMBER ends with a hyphen and the digest of
-// endpoint.
+// ExternalHost returns the routable name of an external broker's queue, as reached by one autolink
+// on one connection: ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node names the broker's queue, and
+// number distinguishes names that would be equal. Unless endpoint is "", NUMBER ends with a hyphen
+// and the digest of endpoint.
 func ExternalHost(router, connection string, forSenders bool, node, endpoint string, number int) Host {
 	direction := "in"
 	if forSenders {
@@ -50,7 +50,8 @@ func (h Host) ExternalQueue() string {
 // IsExternal reports whether the host stands for a queue of an external broker; see [ExternalHost].
 func (h Host) IsExternal() bool { return strings.Count(string(h), ":") == 4 }
 
-// ExternalNode returns the direction of an external host, and the digest of its node.
+// ExternalNode returns, for a result of [ExternalHost], whether its autolink sends to the external
+// broker, and the digest of the queue's name there.
 func (h Host) ExternalNode() (forSenders bool, node string) {
 	parts := strings.Split(string(h), ":")
 	return parts[2] == "out", parts[3]
@@ -84,7 +85,8 @@ func NodeCapabilities(exclusive, lasting bool) amqp.Raw {
 	return amqp.AppendValue(nil, list)
 }
 
-// IsOn reports whether an external host is on a connection, which [NewHost] names.
+// IsOn reports whether an external broker's queue h is reached over the given router connection,
+// which [NewHost] names.
 func (h Host) IsOn(connection Host) bool {
 	rest, ok := strings.CutPrefix(string(h), string(connection))
 	return ok && strings.HasPrefix(rest, ":")

@@ -27,8 +27,8 @@ const (
 	propertyLeft   amqp.Symbol = "qd.left"   // the sender has closed, and may continue on another connection (RT F90)
 )
 
-// MaxWindow bounds the credit that a sender may request with qd.window, so that the [Numbers] of a
-// window fit into half a default frame.
+// MaxWindow bounds the credit that a sender may request from a broker with qd.window, so that the
+// set of its enqueued messages in flight ([Numbers]) fits into half a default frame.
 const MaxWindow = 1 << 13
 
 // setProperty gives the link's flows a property, or with nil removes it, and schedules a flow.

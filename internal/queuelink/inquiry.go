@@ -35,8 +35,9 @@ func ParseNumber(tag []byte) (number uint64, resent bool) {
 	return number &^ resentFlag, number&resentFlag != 0
 }
 
-// Numbers is a set of message numbers. It keeps a bounded number of ranges, and says which lower
-// numbers it no longer knows about.
+// Numbers is a set of the sequence numbers of a link's messages, by which a broker reports which of
+// them it has enqueued after the link is lost. It keeps a bounded number of ranges, and says which
+// lower numbers it no longer knows about.
 type Numbers struct {
 	known  uint64 // the set says nothing about this number and lower ones
 	ranges []numberRange

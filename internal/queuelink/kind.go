@@ -2,8 +2,8 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// propertyTopic is the link property by which a broker link states whether its router takes the
-// name for a topic (QUEUE 3.1).
+// propertyTopic is the link property by which a router tells a broker whether it expects the name
+// to be a topic or a queue (QUEUE 3.1).
 const propertyTopic amqp.Symbol = "qd.is-topic"
 
 // WithExpectedKind returns the properties of a broker link, extended by whether its router expects

@@ -60,7 +60,8 @@ func (k Kind) Qualifies() bool {
 // is online.
 func (k Kind) OfHost() bool { return k == Online || k == Temporaries || k == Capable }
 
-// A Record is one statement in the queue directory.
+// A Record is one fact about a broker, queue or topic, such as "this broker hosts that queue".
+// Routers flood it through the network as the text of a mobile address.
 type Record struct {
 	Kind Kind
 	Host Host

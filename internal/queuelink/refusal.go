@@ -2,7 +2,8 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// Rejections is what a sender's source says about the outcome rejected.
+// Rejections says whether a client's sender supports the outcome rejected, judging by the outcomes
+// that its source lists.
 type Rejections uint8
 
 // A source that lists no outcomes gets rejections, because most libraries list none and handle them

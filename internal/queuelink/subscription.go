@@ -24,7 +24,8 @@ const (
 	capGlobal amqp.Symbol = "global"
 )
 
-// A TopicClient describes the client of a broker link to a topic or a temporary node (QUEUE 7.2).
+// A TopicClient is the link property that tells a broker which client and subscription a router's
+// link to a topic or temporary node serves, and what it asks for (QUEUE 7.2).
 type TopicClient struct {
 	Tenant    string
 	Container string
@@ -33,7 +34,8 @@ type TopicClient struct {
 	Attempt   string // identifies a durable subscriber's attach until it is answered; see [Withdraw]
 }
 
-// An Action is what a broker link asks for besides the transfer of messages.
+// An Action is what a router's link asks of a broker besides the transfer of messages: to find or
+// delete a durable subscription, or to create a temporary node.
 type Action string
 
 // The actions.

@@ -173,7 +173,8 @@ func bodyOf(message []byte) (any, *amqp.Error) {
 	return m.Body, nil
 }
 
-// An Op is a router's request to a broker on a control link.
+// An Op is a router's request to a broker about a client's transaction. It is sent on the control
+// link, which the router attaches to that broker for the client's transactions.
 type Op string
 
 // The operations. A broker answers a committed transaction with the outcome declared, which carries
@@ -186,7 +187,8 @@ const (
 	Resolve Op = "resolve" // asks whether a commit whose answer was lost has taken effect
 )
 
-// A Command is one message on a control link.
+// A Command is a router's message that asks a broker to prepare, commit or abort a client's
+// transaction, or to report whether it has committed.
 type Command struct {
 	Op Op
 	ID string
@@ -234,7 +236,8 @@ func ParseCommand(message []byte) (c Command, refusal *amqp.Error) {
 	return c, nil
 }
 
-// A Position is a point in a broker's journal of commits. Routers only pass it back.
+// A Position is a point in a broker's journal of commits. A router treats it as opaque, and passes
+// it back when it asks whether a later commit, whose answer was lost, has taken effect.
 type Position []byte
 
 // NewPosition returns the position of an entry in the journal with that id.

@@ -26,8 +26,8 @@ func User(name, scope, host string) string {
 	return InTenant(user, scope)
 }
 
-// PersonOf returns the part of a result of [User] that stays the same when a client connects
-// elsewhere: no vhost, and no host.
+// PersonOf returns the part of a quota name from [User] that stays the same when the client
+// connects elsewhere: the user's name, without the vhost or the client's network host.
 func PersonOf(user string) string {
 	if strings.HasPrefix(user, anonymousUsers) {
 		return anonymousUsers
@@ -92,7 +92,8 @@ const AnonymousSender amqp.Symbol = "qd.anonymous-sender"
 // propertyUser is the link property with which a router names the client of a broker link.
 const propertyUser amqp.Symbol = "qd.user"
 
-// UserProperties returns the properties of a broker link's attach.
+// UserProperties returns the link properties by which a router tells a broker the user whose quotas
+// apply to a link.
 func UserProperties(user string) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Map{{Key: propertyUser, Value: user}})
 }

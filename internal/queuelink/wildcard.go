@@ -92,15 +92,16 @@ func (words Words) overlaps(fixed Words) bool {
 	return true
 }
 
-// A WildcardScope has the names that the wildcards of one template may match. Prefixes are in
-// normal form.
+// A WildcardScope is the set of topic names that wildcard subscriptions under one topic template
+// may match. Prefixes are in normal form.
 type WildcardScope struct {
 	prefix   string
 	literal  bool
 	template Templates[bool]
 }
 
-// NewWildcardScope returns the scope of the template with a prefix.
+// NewWildcardScope returns the set of topic names that wildcard subscriptions under the template
+// with this prefix may match.
 func NewWildcardScope(prefix string) *WildcardScope {
 	s := &WildcardScope{prefix: prefix, literal: IsLiteralPrefix(prefix)}
 	s.template.Set(prefix, true)

@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// A Kind is one of the limited quantities.
+// A Kind is one of the quantities whose rate is limited for each user: messages, bytes, connections
+// or attaches.
 type Kind uint8
 
 // The kinds.

@@ -41,7 +41,8 @@ type Limiter struct {
 	slowed     slowdown
 }
 
-// A Class says how the limits apply to a link that the peer has attached to send on.
+// A Class says whether a link on which the peer sends is rate-limited normally, is exempt, or leads
+// to a transaction coordinator.
 type Class uint8
 
 // The classes.
@@ -80,7 +81,7 @@ func (m *Limiter) rates() (r sendingRates, limited bool) {
 	return r, (r != sendingRates{} || (m.txns != nil && m.account.limitsAttaches())) && !m.lifted.Load()
 }
 
-// HasCeiling reports whether the limits apply to a link. m may be nil.
+// HasCeiling reports whether a rate limit caps the credit of a link. m may be nil.
 func (m *Limiter) HasCeiling(l *amqp.Link) bool { return m != nil && m.senders[l] != nil }
 
 // RemoteAttach implements amqp.Handler. It starts to limit a link on which the peer sends, unless

@@ -64,7 +64,8 @@ type sender struct {
 	slowed  slowdown
 }
 
-// A slowdown is the latest wait of a link or connection.
+// A slowdown records when a link or connection last had to wait for a rate limit, and for which
+// one.
 type slowdown struct {
 	at time.Time
 	by Kind

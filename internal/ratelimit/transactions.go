@@ -25,7 +25,8 @@ type transactions struct {
 	used       map[*sender]struct{} // the senders that have attached or sent since they last got credit for a transaction
 }
 
-// transactedSender is the part of a sender for transactions.
+// transactedSender is the part of a sender's rate-limiting state that lets it get a transaction's
+// credit up front, before the user's rates cover it.
 type transactedSender struct {
 	sentBefore int // the connection's message count (transactions.sent) when the sender was last charged
 

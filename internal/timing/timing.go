@@ -35,19 +35,19 @@ const (
 	// becomes reachable, up to MaxReconnectGrace.
 	ReconnectGrace    = 10 * time.Second
 	MaxReconnectGrace = 30 * time.Second
-	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its
-	// last broker link.
+	// NodeGrace is how long a temporary queue or topic, or a non-durable subscription, outlives the
+	// loss of its last link from a router.
 	NodeGrace = time.Minute
-	// HostPatience is how long a temporary node waits for its broker, or for a new leader, before
-	// it moves to another broker.
+	// HostPatience is how long a temporary queue or topic waits for its broker, or for a new
+	// leader, before it moves to another broker.
 	HostPatience = 45 * time.Second
 	// SendPatience is how long a router holds a client's message while no broker accepts it or
 	// reports its outcome.
 	SendPatience = time.Minute
 	// BrowsePatience is how long a browser's drain waits for an unavailable shard of its queue.
 	BrowsePatience = SendPatience
-	// LeavePatience limits how long a router keeps the broker links of a client's link that has
-	// closed.
+	// LeavePatience limits how long a router keeps its links to a queue's brokers after the
+	// client's link that they serve has closed.
 	LeavePatience = SendPatience
 	// AbsentBrokerPatience is how long a router that has returned may take to reach its external
 	// broker.
@@ -64,7 +64,8 @@ const (
 	// ClosePatience is how long the answer to a consumer's close waits for a broker to confirm its
 	// acknowledgements.
 	ClosePatience = 2 * time.Second
-	// RetryPatience is the time within which a router attaches a broker link again (QUEUE 3.4).
+	// RetryPatience is the time within which a router tries again to attach a client's lost link to
+	// a broker (QUEUE 3.4).
 	RetryPatience = 2 * maxBrokerRetry
 
 	// FirstBrokerRetry is a router's delay before its first retry to reach a broker.
