@@ -228,8 +228,9 @@ const (
 	maxSearchedLinks = 1024
 )
 
-// fewConsumers is the number of consumers up to which runs are not lengthened, because one read has
-// enough messages for all of them (RT F26c).
+// fewConsumers is the number of consumers up to which balancing does not lengthen the series of
+// consecutive deliveries to one consumer, because one socket read has enough messages for all of
+// them (RT F26c).
 const fewConsumers = 16
 
 // maxRun limits the consecutive deliveries of one read that go to the same consumer (RT F26a).

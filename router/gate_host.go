@@ -121,8 +121,8 @@ func (co *core) checkDeclared(l *link, name string) *gate.Denial {
 	return d
 }
 
-// vouchFor reports whether the peer may state the identities in an attach, which it may rewrite;
-// see [gate.Principal.Vouch].
+// vouchFor reports whether an edge router may state the identities in an attach, such as the user
+// and client id, which vouchFor may rewrite. Other peers always pass. See [gate.Principal.Vouch].
 func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
 	switch {
 	case c.opts.Role != RoleEdge || c.r.opts.Mode != Interior:

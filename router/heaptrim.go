@@ -21,7 +21,8 @@ const (
 	smallHeap     = 32 << 20 // bytes; a smaller heap is trimmed only while the router is idle
 )
 
-// A heapTrimmer decides when to trim. The timer goroutine owns it.
+// A heapTrimmer decides when to force a garbage collection and return unused memory to the
+// operating system. The timer goroutine owns it.
 type heapTrimmer struct {
 	lastCheck       int64
 	allocated       uint64 // total allocated bytes at the last check
@@ -60,7 +61,8 @@ func heapSize() (heap, allocated uint64) {
 	return s[0].Value.Uint64() + s[1].Value.Uint64() + s[2].Value.Uint64(), s[3].Value.Uint64()
 }
 
-// trimHeap returns unused memory if that is due. It runs periodically on the timer goroutine.
+// trimHeap forces a garbage collection and returns unused memory to the operating system, if much
+// of the heap may be garbage or many links have ended. It runs periodically on the timer goroutine.
 func (r *Router) trimHeap(now int64) {
 	t := &r.trimmer
 	heap, allocated := heapSize()

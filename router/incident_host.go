@@ -44,8 +44,9 @@ const (
 	ProfileWarning    = incident.ProfileWarning  // a problem with the certificates or other files of an sslProfile
 )
 
-// A Failure describes a refusal or failure and its reason. A field that is unknown or does not
-// apply is empty.
+// A Failure is an entry of the router's history for operators: a refused link or connection, or
+// another failure, with its reason and the peer involved. A field that is unknown or does not apply
+// is empty.
 type Failure struct {
 	What         string
 	Time         time.Time // the time of the latest occurrence

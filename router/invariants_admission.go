@@ -24,8 +24,8 @@ func (k *invariantCheck) checkLinkCounts(lc *lockedConn) {
 	}
 }
 
-// checkClientIDs compares the claims of the router's clients with its connections. A broker's
-// connections are not visible here.
+// checkClientIDs checks that each connection that holds or requests a unique client id is still
+// open. A broker's connections are not visible here.
 func (k *invariantCheck) checkClientIDs(conns []*Conn) {
 	k.clientIDs.Check(k.requirer("client ids"))
 	for peer := range k.clientIDs.Peers {

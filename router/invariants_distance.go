@@ -45,7 +45,8 @@ func (k *invariantCheck) checkFairLink(out *outLink) {
 	}
 }
 
-// noteIfEnded records a flow whose sender has left. Its deliveries may outlast its connection.
+// noteIfEnded records a fair-queueing traffic source whose sender has left, for checkDepartures.
+// Its deliveries may outlast its connection.
 func (k *invariantCheck) noteIfEnded(flow flowKey) {
 	switch {
 	case flow.conn != nil && flow.conn.peerLeftAt.Load() != 0:

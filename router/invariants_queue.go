@@ -68,7 +68,8 @@ func (k *invariantCheck) checkTransactions(lc *lockedConn) (charged int) {
 	return charged
 }
 
-// allBindings iterates over the bindings that are not closed.
+// allBindings iterates over the open bindings, each of which connects a client's link to a queue or
+// topic.
 func (k *invariantCheck) allBindings(yield func(*queueBinding) bool) {
 	for _, bindings := range k.queueBindings.byName {
 		for qb := range bindings {
@@ -101,7 +102,8 @@ func (k *invariantCheck) checkQueueConsumers() {
 	}
 }
 
-// checkExternalShards checks that each full or polled external shard has a running timer.
+// checkExternalShards checks the timers for the queues of external brokers: a queue is marked as
+// full only for a pause after a rejection, and a consumer that polls several queues has a timer.
 func (k *invariantCheck) checkExternalShards() {
 	polling := 0
 	for qb := range k.allBindings {

@@ -114,7 +114,8 @@ func (r *Router) ConnectorAttemptEnded(connector string) {
 	}
 }
 
-// joining reports whether new clients must wait.
+// joining reports whether new clients must wait because the router has just started, and is still
+// connecting to its neighbours or learning the network's queues and topics.
 func (r *Router) joining() bool { return r.core.join.gate.Load() != nil }
 
 // AwaitsDirectory reports whether new clients wait because the router expects queues that it does
@@ -132,7 +133,8 @@ func (r *Router) AwaitJoin() {
 	}
 }
 
-// directorySize returns the value of propDirectorySize for this router's open.
+// directorySize returns the number that this router announces in its open, so that a starting
+// neighbour knows how many queues and topics to wait for; see propDirectorySize.
 func (r *Router) directorySize() int32 {
 	pending := r.core.join.pendingSize.Load()
 	return cmp.Or(max(r.core.catalog.Size(), pending), pending)
@@ -221,7 +223,8 @@ func (j *joinState) updateEagerness() {
 	}
 }
 
-// abandon ends the period of waiting, and warns if clients were still waiting after limit.
+// abandon ends the period after the router's start in which new clients wait for it to learn the
+// network's queues and topics. It warns if they were still waiting after limit.
 func (j *joinState) abandon(limit time.Duration) {
 	missing := ""
 	switch size := j.core.catalog.Size(); {
@@ -309,9 +312,10 @@ func (j *joinState) mayBeQueue(name string) bool {
 	return j.holdsMessages.Load() && j.core.configFor(name) == nil && j.core.opts.DefaultDistribution != Multicast
 }
 
-// holdUnroutable gives a client's anonymous message without a destination a route on which it
-// waits, if mayBeQueue says so. The route is not cached, so the next message reaches a consumer
-// that has attached meanwhile.
+// holdUnroutable makes a client's anonymous message without a destination wait for a broker, if the
+// router has just started and the address may be a queue that it does not know yet (see
+// mayBeQueue). The route is not cached, so the next message reaches a consumer that has attached
+// meanwhile.
 func (cr *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 	isDecided := m.route != nil || m.routed != nil || m.refusal != nil
 	if isDecided || (m.to != nil && m.to.deliverable()) {
@@ -365,7 +369,8 @@ func (j *joinState) holdReceiver(l *link, a *amqp.Attach, p gate.Permit) bool {
 	return true
 }
 
-// isHolding reports whether holdReceiver is holding a receiver for the address name.
+// isHolding reports whether a receiver's attach for the address name is left unanswered until the
+// router knows whether the address is a queue or topic.
 func (j *joinState) isHolding(name string) bool {
 	for qb := range j.core.queueBindings.byName[name] {
 		if qb.State == bindstate.Held {
@@ -387,7 +392,8 @@ func (j *joinState) stopHoldingSubscribers() {
 	j.releaseReceivers()
 }
 
-// releaseReceivers handles the attaches that need not be held any longer.
+// releaseReceivers handles the receivers' attaches that were left unanswered after the router's
+// start, if their address is now known as a queue or topic, or the wait is over.
 func (j *joinState) releaseReceivers() {
 	for qb, subscriber := range j.held {
 		if j.holds(subscriber) && j.core.catalog.Lookup(qb.name) == nil {

@@ -15,7 +15,8 @@ func (l *link) noteCause(cause clientrule.Cause) {
 	}
 }
 
-// causeOfDetach returns the cause that a receiver's detach states (EDGE 3.10).
+// causeOfDetach returns why a receiver's link has ended, judging by its detach: an orderly close, a
+// failure, or an edge router's close before any consumer saw the messages (EDGE 3.10).
 func (lc *lockedConn) causeOfDetach(out *outLink, d *amqp.Detach) clientrule.Cause {
 	isProxy := lc.edgeSettlesFirst && out.isEdgeProxy() && !out.isRouted() && !out.usesQueue()
 	if isProxy && d.Closed && d.Error == nil {

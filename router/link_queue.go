@@ -58,8 +58,8 @@ type queuedDelivery struct {
 	gap       bool // removed from the queue; all other fields are zero
 }
 
-// holdsCredit reports whether the sender's credit limits the delivery: it is unsettled, or returns
-// its credit when it is sent.
+// holdsCredit reports whether the queued delivery still uses one of its sender's credits, and so
+// applies backpressure: it is unsettled, or returns its credit when it is sent.
 func (it *queuedDelivery) holdsCredit() bool {
 	return !it.settled || it.copy != nil || it.creditTo != nil
 }

@@ -251,9 +251,10 @@ func (o *consumerOutcomes) addTo(s *RouterStats) {
 	s.Modified += o.modified.Load()
 }
 
-// lacksSenderLink reports whether a copy for a client has arrived on an internal link, which counts
-// no outcomes. Unlike fromQueue, it is true for a waypoint at this router, and false for a link
-// route to another router's broker. The client's connection must be locked.
+// lacksSenderLink reports whether a copy for a client has come from an embedded broker, on an
+// internal link that counts no outcomes, so that its outcome must be counted separately. Unlike
+// fromQueue, it is true for the autolink from a queue at this router, and false for a link route to
+// another router's broker. The client's connection must be locked.
 func (dc *deliveryCopy) lacksSenderLink() bool {
 	in := dc.d.in
 	return dc.out.queueEnd.leadsToEmbedded() || (in != nil && in.conn != nil && in.conn.opts.Broker != "")

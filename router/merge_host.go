@@ -7,7 +7,8 @@ import (
 	"qdrouter/router/internal/merge"
 )
 
-// mergeHost implements [merge.Host].
+// mergeHost implements [merge.Host], through which package merge copies a topic's durable
+// subscriptions from a local broker to the broker that is to receive its published messages.
 type mergeHost struct{ coreHost }
 
 // Subscriptions reads a topic's durable subscriptions from a local broker, and then runs done in
@@ -23,12 +24,13 @@ func (h mergeHost) Dial(to queuelink.Host) merge.Broker {
 	return &mergeTarget{core: h.core, queueHost: to, attempt: RandomName(), near: &session{}}
 }
 
-// A mergeTarget sends the subscription requests of package merge to one broker. It implements
+// A mergeTarget is the broker to which a topic's durable subscriptions are being copied. It sends
+// each request to find, create or withdraw a subscription as an attach. It implements
 // [merge.Broker].
 type mergeTarget struct {
 	core      *core
 	queueHost queuelink.Host
-	attempt   string   // a random id by which the merge can withdraw the subscriptions that it has created
+	attempt   string   // a random id by which the subscriptions copied so far can be withdrawn
 	near      *session // a placeholder for a client's session, by which brokerSession groups the links
 }
 

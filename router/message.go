@@ -16,34 +16,38 @@ import (
 // recordArrival complete it under the lock at the end of the read. It is invalid after
 // routeMessage.
 type message struct {
-	in          *inLink
-	id          amqp.Serial
-	format      uint32
-	settled     bool
-	incomplete  bool // more frames will follow
-	owned       bool // payload is not in a read buffer
-	redirected  bool // the message goes to another address than it was sent to, which is in notes.To
-	delayed     bool // the message asks for delayed delivery, and so needs a broker
-	held        bool // the message waits for its queue in the sender's outbox, and is not routed now
+	in         *inLink
+	id         amqp.Serial
+	format     uint32
+	settled    bool
+	incomplete bool // more frames will follow
+	owned      bool // payload is not in a read buffer
+	redirected bool // the message goes to another address than it was sent to, which is in notes.To
+	delayed    bool // the message asks for delayed delivery, and so needs a broker
+	// held means that the message is not routed now, but buffered by the router until its queue can
+	// take it.
+	held        bool
 	rationed    bool // the sender has less credit than its queue offers, so credit must be returned here
 	viaExchange bool // the message went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte
-	startedAt   int64          // arrival of the first frame, on the router's clock; 0 = now
-	span        *Span          // the tracing span; nil if the message is not traced
-	tag         []byte         // the delivery tag to forward, on a routed link or a path to a queue
-	refusal     amqp.Raw       // if set, the outcome of a message that is refused without being routed
-	ccRefusal   amqp.Raw       // becomes the refusal if a broker might obey its annotation x-cc
-	d           *delivery      // the unsettled delivery; nil if the message is presettled
-	kept        *outbox.Buffer // the sender's outbox, if it retains a copy of the message
-	to          *addressEntry  // the destination's entry in the address table; nil = unknown address
-	fwd         *forwarding
+	startedAt   int64     // arrival of the first frame, on the router's clock; 0 = now
+	span        *Span     // the tracing span; nil if the message is not traced
+	tag         []byte    // the delivery tag to forward, on a routed link or a path to a queue
+	refusal     amqp.Raw  // if set, the outcome of a message that is refused without being routed
+	ccRefusal   amqp.Raw  // becomes the refusal if a broker might obey its annotation x-cc
+	d           *delivery // the unsettled delivery; nil if the message is presettled
+	// kept is the buffer that retains a copy of the message until its queue has settled it, or nil.
+	kept *outbox.Buffer
+	to   *addressEntry // the destination's entry in the address table; nil = unknown address
+	fwd  *forwarding
 
-	route    *anonymousRoute // the route of an anonymous message to a queue, or nil
-	routed   *outLink        // the link for an anonymous message to a link-routed address, or nil
-	via      *brokerLink     // the broker link on which the message leaves or arrived, or nil
-	enlisted *transaction    // the transaction that counts the message as work, or nil
-	group    uint64          // the hash of the group-id of a client's message to a sharded queue; 0 = none
+	route  *anonymousRoute // the route of an anonymous message to a queue, or nil
+	routed *outLink        // the link for an anonymous message to a link-routed address, or nil
+	// via is the router's link to a queue's broker on which the message leaves or arrived, or nil.
+	via      *brokerLink
+	enlisted *transaction // the transaction that counts the message as work, or nil
+	group    uint64       // the hash of the group-id of a client's message to a sharded queue; 0 = none
 
 	// excludedConn is the connection on which the message must not be sent, or nil. A message never
 	// returns over the edge connection on which it arrived (RT F50). The copies that an exchange

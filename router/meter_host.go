@@ -33,7 +33,8 @@ type TrafficShare struct {
 	Limited               bool   // the connection's bandwidth slows this traffic
 }
 
-// A meteredUser is the key of a TrafficShare.
+// A meteredUser identifies the traffic of one client to one address on a connection between
+// routers; see TrafficShare.
 type meteredUser struct {
 	client  *Conn
 	address string
@@ -66,8 +67,8 @@ func (lc *lockedConn) meterBytes(written int, now int64) {
 	lc.meter.Count(int64(written), lc.unmetered.Swap(0))
 }
 
-// meterWait marks the meter as busy when the first link starts to wait for a fair turn. It must be
-// called before the link enters the scheduler.
+// meterWait records that a connection to another router has become busy, when the first link starts
+// to wait for its share of the bandwidth. It must be called before the link enters the scheduler.
 func (lc *lockedConn) meterWait() {
 	if lc.fair.serving == nil && !lc.fair.links.IsBusy() {
 		lc.meter.Advance(lc.r.now())

@@ -24,16 +24,16 @@ func (dc *deliveryCopy) setOrphaned() {
 	dc.silence = copyOrphaned
 }
 
-// maxOrphans is the most orphaned deliveries that a consumer may hold and still get a new broker
-// link. No broker counts orphans, so repeated takeovers or deletions of the queue could otherwise
-// accumulate any number (QUEUE 3.14).
+// maxOrphans is the most unsettled deliveries that a consumer may hold from links to its queue that
+// have ended, and still be connected to a broker again. No broker counts these deliveries, so
+// repeated takeovers or deletions of the queue could otherwise accumulate any number (QUEUE 3.14).
 const maxOrphans = 10_000
 
 var errTooManyOrphans = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: fmt.Sprintf("the consumer has not settled over %d deliveries from before an outage, a takeover or a deletion of its queue", maxOrphans)}
 
-// hasTooManyOrphans reports whether the link has more than maxOrphans unsettled orphans. It locks
-// the link's connection.
+// hasTooManyOrphans reports whether the consumer holds more than maxOrphans unsettled deliveries
+// whose incoming link has ended. It locks the link's connection.
 func (out *outLink) hasTooManyOrphans() bool {
 	out.conn.lock()
 	defer out.conn.unlock()

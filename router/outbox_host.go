@@ -14,7 +14,8 @@ import (
 
 // This file connects package outbox to the core. queue_keep.go has the part on the forwarding path.
 
-// outboxHost implements outbox.Host.
+// outboxHost implements outbox.Host for the buffer that retains one sender's messages until their
+// queue has settled them.
 type outboxHost struct{ b *queueBinding }
 
 func (qb *queueBinding) newOutbox() *outbox.Buffer {
@@ -45,7 +46,8 @@ func (bl *brokerLink) Retired() bool { return bl.retired }
 // Ended implements outbox.Link.
 func (bl *brokerLink) Ended() bool { return bl.ended }
 
-// Loss implements outbox.Link.
+// Loss implements outbox.Link. It describes what is known about the messages that were unsettled
+// when the link to the broker was lost, so that they can be resent or settled.
 func (bl *brokerLink) Loss() outbox.Loss {
 	qb := bl.binding
 	if bl.private {
@@ -63,9 +65,9 @@ func (bl *brokerLink) Loss() outbox.Loss {
 	return loss
 }
 
-// resendBuffer sends or settles the messages that wait in a sender's outbox, by calling
-// [outbox.Buffer.Resend] with the broker links that are up. empty reports whether the outbox is now
-// empty.
+// resendBuffer sends or settles the messages that the router retains for a sender to a queue, by
+// calling [outbox.Buffer.Resend] with the links to brokers that are up. empty reports whether no
+// message is retained any more.
 func (qb *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 	qb.core.withConnLocked(qb.client.conn, func(lc *lockedConn, work *batch) {
 		sink := &outboxSink{c: lc, b: qb, work: work}
@@ -94,8 +96,8 @@ func (qb *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 	return result, empty
 }
 
-// outboxSink sends and settles messages on behalf of one call of [outbox.Buffer.Resend]. It
-// implements outbox.Sink.
+// outboxSink sends a sender's retained messages to their queue's brokers, or settles them, for one
+// call of [outbox.Buffer.Resend]. It implements outbox.Sink.
 type outboxSink struct {
 	c      *lockedConn // the client's connection
 	b      *queueBinding
@@ -173,8 +175,8 @@ func (s *outboxSink) Settle(k *outbox.Message, outcome amqp.Raw) {
 	}
 }
 
-// useShards gives a sender's outbox the current shards of q, the directory entry that serves the
-// sender's address.
+// useShards tells the buffer of a sender's messages which brokers now share its queue q, so that
+// each message group is sent to its own shard.
 func (qb *queueBinding) useShards(q *directory.Name) {
 	if qb.kept != nil {
 		shards := qb.core.catalog.Lists().Shards(q)
@@ -205,8 +207,8 @@ func (qb *queueBinding) closeOutbox() {
 	qb.kept.Close()
 }
 
-// startFlushing lets the outbox of a sender outlive the sender's link, which has ended. It reports
-// whether the outbox has messages that can still be sent.
+// startFlushing lets the router continue to send a sender's retained messages to their queue after
+// the sender's link has ended. It reports whether there are messages that can still be sent.
 func (qb *queueBinding) startFlushing() bool {
 	if !qb.mayFlush() || !qb.usesBrokerLinks() {
 		return false

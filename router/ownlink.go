@@ -142,7 +142,8 @@ func (lc *lockedConn) detachInOrder(l *link, b *batch, detach func(*batch)) {
 	detach(b)
 }
 
-// An AddressHold keeps an entry in the address table.
+// An AddressHold is a reference that keeps an entry in the address table even while no link uses
+// it.
 type AddressHold struct {
 	core *core
 	addr *addressEntry

@@ -47,8 +47,8 @@ type userWindow struct {
 	freed   chan struct{} // wakes the first reader in line when an attach is answered
 }
 
-// An attachTurn records what the attaches of one read have been charged in their user's window, so
-// that each answer can refund an equal part.
+// An attachTurn records what the attaches of one socket read count towards their user's limit on
+// unanswered attaches, so that each answer can refund an equal part.
 type attachTurn struct {
 	window *userWindow
 	period int64
@@ -56,7 +56,8 @@ type attachTurn struct {
 	left   int // attaches without an answer
 }
 
-// counts reports whether any of t's attaches is still charged to the user's window. t may be nil.
+// counts reports whether any of t's attaches still counts towards the user's limit: it is
+// unanswered and recent. t may be nil.
 func (t *attachTurn) counts(now int64) bool {
 	return t != nil && t.left > 0 && now/int64(attachPeriod)-t.period < 2
 }
@@ -71,8 +72,8 @@ func (c *Conn) isEnding() bool {
 	return c.r.stopping.Load() || c.killed.Load() || c.locked.eng.CloseSent()
 }
 
-// paceAttaches waits until the client may attach the links among the batch's events, and charges
-// them to its user.
+// paceAttaches blocks a client's reader while its user has too many unanswered attaches, and then
+// counts the attaches in the current batch towards that limit.
 func (cr *connReader) paceAttaches() {
 	if !cr.isPaced() {
 		return
@@ -115,8 +116,9 @@ func (cr *connReader) takeAttachTurn(each, count int) *attachTurn {
 	return cr.lastAttachTurn
 }
 
-// awaitSpace blocks until the reader is first in line, and either the user's window has space or
-// the connection is ending. It returns with attachWindows.mu locked and its token still in w.queue.
+// awaitSpace blocks until the reader is first in line, and either its user is below the limit on
+// unanswered attaches or the connection is ending. It returns with attachWindows.mu locked and its
+// token still in w.queue.
 func (cr *connReader) awaitSpace(w *userWindow) {
 	all := &cr.r.attachWindows
 	w.queue <- struct{}{}
@@ -180,8 +182,8 @@ func (w *userWindow) isFull(now int64) bool {
 	return w.cost[0]+w.cost[1] >= attachWindow
 }
 
-// endAttachTurn refunds an answered attach to its user's window, and sets *turn to nil. It does
-// nothing if *turn is already nil.
+// endAttachTurn removes an answered attach from its user's count of unanswered attaches, wakes a
+// waiting reader, and sets *turn to nil. It does nothing if *turn is already nil.
 func (r *Router) endAttachTurn(turn **attachTurn) {
 	t := *turn
 	if t == nil {

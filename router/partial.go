@@ -26,8 +26,10 @@ type partialDelivery struct {
 	buf       []byte          // the payload so far, until the message is routed
 	pooled    *bufpool.Buffer // holds buf, or nil
 	d         *delivery
-	copies    []*stream      // the outgoing stream for each destination; set once the message is streamed
-	kept      *outbox.Buffer // the outbox that retains a copy of the frames, or nil
+	copies    []*stream // the outgoing stream for each destination; set once the message is streamed
+	// kept is the buffer that retains a copy of the frames until the queue has settled the message,
+	// or nil.
+	kept      *outbox.Buffer
 	discard   bool           // the message has no destination; drop its remaining frames
 	failure   routingFailure // why the message is discarded; set with discard
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0

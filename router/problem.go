@@ -97,8 +97,9 @@ func (r *Router) warnOfIrregularity(format string, args ...any) {
 	r.opts.Problems.Note(problem.Irregular.New(problem.Info, text, "%s", text))
 }
 
-// noteMulticastGap adds a problem if a lost uplink served multicast consumers. They may have missed
-// messages, and neither they nor the senders are notified (EDGE 3.11).
+// noteMulticastGap adds a problem for operators if an edge router's lost connection to its interior
+// router served multicast consumers. They may have missed messages, and neither they nor the
+// senders are notified (EDGE 3.11).
 func (e *edge) noteMulticastGap(lost *Conn) {
 	var names []string
 	for a, p := range e.proxies {

@@ -88,8 +88,8 @@ func (s *suspectLink) mayHaveConsumerProblem() bool {
 // embedded broker detects the problems of its own consumers.
 func (s *suspectLink) isConsumer() bool { return s.l.out != nil && !s.embedded }
 
-// omitsShards reports whether the link is a transacted consumer that cannot use all the shards of
-// its external queue.
+// omitsShards reports whether the link is a transacted consumer of a queue that is spread over
+// several external brokers, and receives only from those on its coordinator's connection.
 func (s *suspectLink) omitsShards() bool {
 	return s.external && s.l.out != nil && s.l.out.omitsShards.Load()
 }

@@ -13,8 +13,8 @@ import (
 // also summed by owner: the tenant, or the user if there is no tenant. When memory is short, the
 // owner's sum decides whose messages are slowed down, refused or reclaimed.
 
-// backlogOwner returns the tenant or user to whom the messages of a broker link are attributed,
-// given the link's attach.
+// backlogOwner returns the tenant or user who is charged for the messages that wait on a link to a
+// broker, given the link's attach.
 func backlogOwner(a *amqp.Attach) string {
 	user := queuelink.ParseUser(a.Properties)
 	return cmp.Or(queuelink.TenantOf(user), user, "unknown")
@@ -29,17 +29,17 @@ func (lc *lockedConn) backlogOf(out *outLink) *budget.Account {
 	return &lc.account
 }
 
-// A backlog sums the bytes that one tenant or user has queued on a connection's broker links. It
-// adds nothing to the router's budget, because the connection's account is charged for the same
-// bytes.
+// A backlog sums the bytes that one tenant or user has queued on a shared connection towards a
+// broker, so that a memory shortage slows only the senders that cause it. It adds nothing to the
+// router's budget, because the connection's account is charged for the same bytes.
 type backlog struct {
 	budget.Account
 	owner string
 	links int
 }
 
-// joinBacklog makes a sender's broker link count towards the backlog of owner. The link's queue
-// must be empty.
+// joinBacklog makes the messages that wait on a sender's link to a broker count towards the total
+// of owner, a tenant or user. The link's queue must be empty.
 func (lc *lockedConn) joinBacklog(out *outLink, owner string) {
 	if lc.backlogs == nil {
 		lc.backlogs = map[string]*backlog{}
@@ -51,7 +51,8 @@ func (lc *lockedConn) joinBacklog(out *outLink, owner string) {
 	out.backlog.links++
 }
 
-// leaveBacklog undoes joinBacklog for a link whose queue is empty.
+// leaveBacklog stops attributing a link's waiting messages to a tenant or user, and drops their
+// total with its last link. The link's queue must be empty.
 func (lc *lockedConn) leaveBacklog(out *outLink) {
 	if all := out.backlog; all != nil {
 		if all.links--; all.links == 0 {

@@ -21,12 +21,12 @@ import (
 // the latest offers. Unlike an increment, such an absolute limit can be lowered, and can be given
 // to a new broker link.
 
-// A queueEnd lets a link exchange messages and credit with a queue without the address table. Both
-// a client's link to a queue and each of its broker links have a queueEnd. The lock of the link's
-// connection guards it.
+// A queueEnd lets a link exchange messages and credit with a queue without the address table. A
+// client's link to a queue has one, and so does each link that the router attaches for it towards
+// the queue's brokers. The lock of the link's connection guards it.
 type queueEnd struct {
-	links     []*brokerLink // a client's broker links; a broker link lists only itself
-	attaching bool          // more broker links are about to join
+	links     []*brokerLink // a client's links towards the queue's brokers; each of these lists only itself
+	attaching bool          // more links towards the queue's brokers are about to join
 	next      int           // where chooseLink starts, so that shards of equal load are used in rotation
 	entry     *addressEntry // the queue's address; set for a client's link
 
@@ -43,7 +43,7 @@ type queueEnd struct {
 	choked bool // too many bytes are queued in the link, so no credit is offered
 	paused bool // the router is about to close the connection, or to hand over the queue
 
-	cause   clientrule.Cause // why the binding has ended the consumer, or is about to
+	cause   clientrule.Cause // why the router has ended the consumer, or is about to
 	overdue *deliveryCopy    // the consumer's oldest unsettled delivery when it timed out, or nil
 
 	reportedAt int64 // when brokers were last notified of the consumer's progress; see reportProgress
@@ -60,9 +60,10 @@ type queueEnd struct {
 	rationed bool
 }
 
-// A brokerFlow is the data-plane part of a brokerLink: the state with which connection readers pass
-// messages and credit between a client and one shard. Messages pass from in to out; one of these is
-// the client's link.
+// A brokerFlow is the state with which connection readers pass messages and credit between a
+// client's link and the link that the router has attached for it to one broker of its queue. It is
+// the data-plane part of a brokerLink. Messages pass from in to out; one of these is the client's
+// link.
 type brokerFlow struct {
 	queueHost queuelink.Host
 	queue     string
@@ -144,7 +145,8 @@ func (x *brokerFlow) availableCredit() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.routed), 0))
 }
 
-// refreshQueueEnd passes credit on after a link, or the set of its broker links, has changed.
+// refreshQueueEnd recomputes the credit that is passed between a client and its queue, after the
+// link l or the set of its links to brokers has changed.
 func (lc *lockedConn) refreshQueueEnd(l *link, b *batch) {
 	switch {
 	case !l.usesQueue() || l.closed || !l.up:
@@ -209,7 +211,8 @@ func (lc *lockedConn) offerCredit(out *outLink, b *batch) {
 	qe.renew = false
 }
 
-// exhausted reports whether every shard has used or drained the credit that it was offered.
+// exhausted reports whether every broker of a consumer's queue has used or drained the credit that
+// it was given, so that no more messages can arrive and a drain can be answered.
 func (qe *queueEnd) exhausted() bool {
 	for _, bl := range qe.links {
 		if bl.share.Yielding && qe.dividesCredit() && !bl.paused.Load() { // the next path has had no credit yet
@@ -223,15 +226,16 @@ func (qe *queueEnd) exhausted() bool {
 	return !qe.attaching && !qe.choked && !qe.shards.turn.isChanging()
 }
 
-// browsesPausedShard reports whether the link is a browser that gets no messages from bl because of
-// a pause.
+// browsesPausedShard reports whether the link browses a queue, and gets no messages from the broker
+// behind bl because delivery is paused.
 func (qe *queueEnd) browsesPausedShard(bl *brokerLink) bool {
 	return qe.browser != nil && (qe.paused || bl.paused.Load())
 }
 
-// updateCredit sets the credit of an incoming link to the credit on offer, reduced by a producer
-// pause or the listener's linkCapacity. It also passes on the drain flag and records since when the
-// link has had no credit. It skips a link that is closed or whose credit is withheld.
+// updateCredit sets the credit of an incoming link on a path to or from a queue to what the
+// receiving side has granted, reduced by a producer pause or the listener's linkCapacity. It also
+// passes on the drain flag and records since when the link has had no credit. It skips a link that
+// is closed or whose credit is withheld.
 func (lc *lockedConn) updateCredit(in *inLink) {
 	if in.closed || in.credit.IsWithheld() {
 		return
@@ -339,8 +343,9 @@ func (lc *lockedConn) afterQueueTransmit(out *outLink, b *batch) {
 	}
 }
 
-// queueEnd returns the queueEnd of the message's anonymous route, or else of its incoming link. It
-// is nil unless the message is on a path to or from a queue.
+// queueEnd returns the state that connects the message's sender to a queue: that for its address on
+// an anonymous link, or else that of its incoming link. It is nil unless the message is on a path
+// to or from a queue.
 func (m *message) queueEnd() *queueEnd {
 	if m.route != nil {
 		return &m.route.queueEnd
@@ -353,8 +358,9 @@ func (m *message) queueEnd() *queueEnd {
 func (qe *queueEnd) leadsToEmbedded() bool { return qe != nil && !qe.external }
 
 // assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also
-// disables normal forwarding, sets m.via to the chosen broker link (nil if m is refused or held),
-// and uses one credit of that link. It returns the buffer that must keep the message, or nil.
+// disables normal forwarding, sets m.via to the link of the broker that carries the message (nil if
+// m is refused or must wait), and uses one credit of that link. It returns the buffer that must
+// retain the message until the queue has settled it, or nil.
 func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 	qe := m.queueEnd()
 	var t *transaction
@@ -464,8 +470,8 @@ func (m *message) strippedParts(b *batch) [3][]byte {
 }
 
 // countDelivery counts a message for the queue's address: as ingress at the sender's router, and as
-// egress at the consumer's router. A private link to an external broker increments the same
-// counters as the waypoint's autolink would.
+// egress at the consumer's router. A client's own link to an external broker increments the same
+// counters as an autolink would.
 func (x *brokerFlow) countDelivery(b *batch) {
 	if x.entry == nil {
 		return

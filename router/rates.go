@@ -47,8 +47,9 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	return ratelimit.Ordinary
 }
 
-// ClaimWindow returns the link's capacity if it is a broker link that carries a resuming consumer's
-// requests to keep its messages, and otherwise 0. It implements ratelimit.ClaimReceiver.
+// ClaimWindow returns how many of the broker's empty answers may be in flight despite a rate limit,
+// when a resuming consumer asks to keep the messages of a lost link. That is the link's capacity if
+// the link carries such requests, and otherwise 0. It implements ratelimit.ClaimReceiver.
 func (in *inLink) ClaimWindow() uint32 {
 	if bl := in.brokerLink; bl != nil && bl.carriesClaims {
 		return in.capacity

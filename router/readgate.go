@@ -66,8 +66,8 @@ func (c *Conn) BufferWanted() bool {
 	return g.first != nil
 }
 
-// A readGate bounds the readers that hold a buffer and a batch. Without it, hundreds of readers
-// wait for one connection's lock, each with both.
+// A readGate is a semaphore that limits how many connection readers hold a read buffer and a batch
+// at a time. Without it, hundreds of readers wait for one connection's lock, each with both.
 //
 // A reader may block on something else, such as the core or a log. So that it cannot stop all
 // reading, a slot that has been held for two periods of slotLease while others wait no longer
@@ -86,7 +86,8 @@ type readGate struct {
 
 const slotLease = 10 * time.Millisecond
 
-// A readSlot is one reader's state at its gate. The gate's lock guards it.
+// A readSlot is one connection reader's place in a readGate, which limits how many readers hold a
+// read buffer. The gate's lock guards it.
 type readSlot struct {
 	counted bool
 	period  uint64
@@ -95,8 +96,9 @@ type readSlot struct {
 	burst   uint64 // numbers the latest period of continuous reading in which this reader took part
 }
 
-// enter takes a slot, waiting until one is free, and reports whether the shard is busy. An urgent
-// reader neither waits nor counts. now and flushing are as for loadMeter.begin.
+// enter waits until the reader may take a read buffer, and reports whether its group of connections
+// is being read without a pause, so that writes should be coalesced. An urgent reader neither waits
+// nor counts. now and flushing are as for loadMeter.begin.
 func (g *readGate) enter(s *readSlot, urgent bool, now int64, flushing bool) (busy bool) {
 	g.mu.Lock()
 	busy = g.load.begin(s, now, flushing)
@@ -122,7 +124,8 @@ func (g *readGate) leave(s *readSlot, now int64) {
 	g.release(s)
 }
 
-// yield releases a slot early, before a wait that may be long.
+// yield stops counting a reader towards the limit on read buffers, before a wait that may be long,
+// so that another reader can start.
 func (g *readGate) yield(s *readSlot) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -172,7 +175,7 @@ func (g *readGate) enqueue(s *readSlot) {
 	}
 }
 
-// admit gives the free slots to waiting readers.
+// admit wakes waiting readers, in order, while the limit on read buffers allows.
 func (g *readGate) admit() {
 	for g.first != nil && g.hasFreeSlot() {
 		s := g.first

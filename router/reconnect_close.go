@@ -63,7 +63,8 @@ func (co *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 	return c != nil || v != nil
 }
 
-// farewell returns the description in the close frame of a departure that has no reason of its own.
+// farewell returns the description in the close frame of a graceful close that has no reason of its
+// own.
 func (co *core) farewell() string {
 	if co.stopsBrokers {
 		return ShuttingDown
@@ -84,7 +85,8 @@ func (co *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 	}
 }
 
-// departingConn is the departure.Host of a connection that the router serves. The core owns it.
+// departingConn lets package departure close one of the router's connections gracefully. It
+// implements departure.Host. The core owns it.
 type departingConn struct {
 	connHost
 	receivers   []*outLink // receivers that stopReceivers has yet to stop
@@ -168,9 +170,9 @@ func (h *departingConn) stopRelaying() (inProgress bool) {
 	return true
 }
 
-// needsPause reports whether the link is a private link to an external broker that must be paused
-// before the close. Otherwise the broker would get the messages in flight twice. While the router
-// stops, FlushQueues handles the senders at this router instead.
+// needsPause reports whether the link is a client's own link to an external broker that must be
+// paused before a graceful close. Otherwise the broker would get the messages in flight twice.
+// While the router stops, FlushQueues handles the senders at this router instead.
 func (l *link) needsPause() bool {
 	bl := l.brokerLink
 	isActivePrivate := bl.isPrivate() && !l.closed && !l.queueEnd.paused
@@ -192,8 +194,9 @@ func (out *outLink) takesFromQueue() bool {
 	return out.hasBinding() && out.usesQueue() && !out.queueEnd.paused
 }
 
-// sharesAddress reports whether other consumers can take the link's messages. At a dynamic source,
-// the client may be waiting for replies.
+// sharesAddress reports whether the link consumes from an ordinary address, so that a graceful
+// close can leave its messages to other consumers. It is false at a dynamic source, where the
+// client may be waiting for replies.
 func (out *outLink) sharesAddress() bool {
 	return out.bound && !out.removed && !out.addr.isDynamicSource()
 }

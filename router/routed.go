@@ -57,10 +57,11 @@ type routedConn struct {
 // it.
 type routedOutput struct {
 	lanes   []*session                  // sessions with frames that wait behind a blocked transfer
-	targets map[targetKey]*routedTarget // the far halves that carry the peer's anonymous messages
+	targets map[targetKey]*routedTarget // the onward links that carry the peer's anonymous messages to link routes
 }
 
-// linkPair is the data-plane state that the two halves of a routed link share.
+// linkPair is the data-plane state that the two halves of a link route share: the link that a peer
+// has attached, and the link that the router has attached for it towards the destination.
 type linkPair struct {
 	in            *inLink
 	out           *outLink
@@ -69,7 +70,7 @@ type linkPair struct {
 	// broker identifies the connection to the coordinator's broker, if known. The core sets it with
 	// the in-link's connection locked.
 	broker     queuelink.Host
-	toConsumer bool // the link was attached by a receiver, so out is the near half
+	toConsumer bool // a receiver attached the link, so out is the link to that receiver
 	// anonymous is set for the pair of a routedTarget. in is then a client's anonymous link, whose
 	// own pair field is nil and whose credit comes from the router.
 	anonymous bool
@@ -358,8 +359,8 @@ const infoOrderly amqp.Symbol = "qd.orderly"
 var errLeftInOrder = &amqp.Error{Condition: errLinkLost.Condition, Description: errLinkLost.Description,
 	Info: amqp.AppendValue(nil, amqp.Map{{Key: infoOrderly, Value: true}})}
 
-// errorOfLoss returns the error to pass on for a near half that has ended with its session or
-// connection.
+// errorOfLoss returns the error with which to detach the onward half of a link route, after the
+// peer's link l has ended with its session or connection. It says whether a consumer left in order.
 func (l *Link) errorOfLoss() *amqp.Error {
 	defer l.conn.lock().unlock()
 	if l.isRouted() && l.pair.toConsumer && l.cause != clientrule.Failed {

@@ -14,8 +14,8 @@ import (
 // An anonymous sender gets the far half of a routed link for each link-routed address that it sends
 // to (RT L41). Its messages then keep their order with the session's routed links and commits.
 
-// A routedTarget carries one anonymous sender's messages to one link-routed address. It is the far
-// half of a routed link whose near half is the anonymous link. The core owns it.
+// A routedTarget is a link that the router attaches to carry one anonymous sender's messages to one
+// link-routed address. It acts as the onward half of a routed link. The core owns it.
 type routedTarget struct {
 	key     targetKey
 	link    *Link
@@ -179,7 +179,8 @@ func (rl *routedLinks) attachTarget(key targetKey, round uint32, isRouted func(e
 	return t, nil
 }
 
-// open creates the target's link, on which messages wait until the broker has answered a.
+// open creates the link that carries an anonymous sender's messages to a link-routed address, and
+// attaches it with a. Messages wait on it until the broker has answered.
 func (t *routedTarget) open(co *core, to *Conn, a *amqp.Attach) *amqp.Error {
 	in, c := t.key.in, t.key.in.conn
 	// Close the idle targets. A target used in this round is not idle, although its load does not
@@ -230,15 +231,16 @@ func (rl *routedLinks) isMessageRouted(name address.Name) bool {
 	return !ok || isDynamic(key) || rl.core.isWaypoint(key.Text()) || rl.core.catalog.Lookup(name.String()) != nil
 }
 
-// closeTargetsOf closes the targets of a link that has ended.
+// closeTargetsOf closes the links that have carried an ended anonymous sender's messages to
+// link-routed addresses.
 func (rl *routedLinks) closeTargetsOf(l *link) {
 	if l.in != nil && l.in.toQueues {
 		rl.closeTargets(l.conn, func(t *routedTarget) bool { return t.key.in == l.in })
 	}
 }
 
-// closeTargets detaches the selected targets of a connection's senders, after their waiting
-// messages.
+// closeTargets detaches the selected links that carry a connection's anonymous messages to
+// link-routed addresses, after their waiting messages have been sent.
 func (rl *routedLinks) closeTargets(c *Conn, selected func(*routedTarget) bool) {
 	var closing []*routedTarget
 	lc := c.lock()
@@ -279,8 +281,8 @@ func (t *routedTarget) Detached(closed bool, err *amqp.Error) {
 // Lost implements LinkOwner.
 func (t *routedTarget) Lost(bool) { t.end(t.link.noteLoss(t.link.up)) }
 
-// end forgets the target, so that the next message attaches another. If presettled messages are
-// lost, it detaches their sender.
+// end forgets an anonymous sender's link to a link-routed address, so that the next message
+// attaches another. If presettled messages are lost, it detaches their sender.
 func (t *routedTarget) end(err *amqp.Error) {
 	co, in, out := t.link.core, t.key.in, t.link.out
 	if t.ended {

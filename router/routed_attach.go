@@ -27,7 +27,8 @@ type linkChain struct {
 	subscription *subscriptionHold // reserves the link name of a durable subscriber; otherwise nil
 }
 
-// chainHalf is one of the two links of a linkChain.
+// chainHalf is one of the two links of a link route at this router: the link that a peer has
+// attached, or the onward link towards the destination.
 type chainHalf struct {
 	chain        *linkChain
 	link         *Link
@@ -88,8 +89,9 @@ func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said)
 	return true
 }
 
-// queryPreferredRoute calls queryRoute for a link. If several remote routers serve the route, a
-// client's coordinator link prefers the router that the client's private links use.
+// queryPreferredRoute returns the link-routing decision about an attach, like queryRoute. If
+// several remote routers serve the route, a client's coordinator link prefers the router through
+// which the client's other links reach an external broker.
 func (rl *routedLinks) queryPreferredRoute(l *link, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
 	if a.Coordinator != nil && l.conn.servesClients() && rl.core.catalog.HasExternal() {
 		preferred, reachable := l.preferredRouter(), rl.query.Reachable
@@ -103,8 +105,8 @@ func (rl *routedLinks) queryPreferredRoute(l *link, a *amqp.Attach, name address
 	return rl.queryRoute(l.conn, a, name, said)
 }
 
-// queryRoute returns the decision about an attach on c, and an attach that the caller may keep if
-// it is routed.
+// queryRoute asks link routing whether an attach on c is link-routed, and where to. It returns the
+// decision, or nil, and an attach that the caller may keep if it is routed.
 func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
 	q := &rl.query // reused, so that attaches that are not routed allocate nothing
 	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, name, c.ContainerID(), c.remote.Load().tenant, c.opts.Role == RoleInterRouter
@@ -120,8 +122,8 @@ func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, sa
 	return d, near
 }
 
-// destinationOf returns the connection on which to attach a routed link's far half, or the error
-// with which to refuse the link.
+// destinationOf returns the connection on which to attach the onward link of a link route, or the
+// error with which to refuse the peer's link.
 func (rl *routedLinks) destinationOf(d *RoutedLink) (*Conn, *amqp.Error) {
 	if d.Refusal != nil || d.Conn != nil {
 		return d.Conn, d.Refusal
@@ -163,8 +165,8 @@ func (x *linkChain) farSession(lc *lockedConn) (*session, error) {
 	return lc.routedSession(x.near.link.sess)
 }
 
-// routedCopies is the memory that a routed link needs in addition to its near half, counted in
-// links: the far half, and the attaches that the chain keeps.
+// routedCopies is the memory that a routed link needs in addition to the peer's link, counted in
+// links: the onward link, and the attaches that the router keeps.
 const routedCopies = 2
 
 // attachFar attaches the onward link to the destination and pairs it with the peer's link, or
@@ -236,8 +238,8 @@ func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
 	b.finish()
 }
 
-// refuse closes the near half: it answers the peer with an attach that lacks the requested
-// terminus, and then detaches with closed and err (RT E18).
+// refuse refuses the link that a peer has attached to a link route: it answers with an attach that
+// lacks the requested terminus, and then detaches with closed and err (RT E18).
 func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	own := *x.attach
 	near := x.near.link
@@ -370,9 +372,9 @@ func (h *chainHalf) Lost(bool) {
 	}
 }
 
-// noteLoss returns the error for a far half that has ended with its session or connection. If the
-// broker has ended the session instead of answering the attach, it enables addressTrials for the
-// connection.
+// noteLoss returns the error for a link route's onward link that has ended with its session or
+// connection. If the broker has ended the session instead of answering the attach, it enables test
+// attaches in a separate session (addressTrials) for the connection.
 func (l *Link) noteLoss(answered bool) *amqp.Error {
 	defer l.conn.lock().unlock()
 	if !answered && l.sess.endError != nil {
@@ -382,9 +384,9 @@ func (l *Link) noteLoss(answered bool) *amqp.Error {
 	return l.sess.reasonOfLoss(answered)
 }
 
-// reasonOfLoss returns the error for a routed link that has ended with its far session. It passes
-// on the session's error, because RabbitMQ refuses a link by ending the session. The error of a
-// shared session stays hidden, because it may concern another client. The connection must be
+// reasonOfLoss returns the error for a routed link whose session towards the broker has ended. It
+// passes on the session's error, because RabbitMQ refuses a link by ending the session. The error
+// of a shared session stays hidden, because it may concern another client. The connection must be
 // locked.
 func (s *session) reasonOfLoss(answered bool) *amqp.Error {
 	switch {
@@ -411,8 +413,8 @@ func (h *chainHalf) other() *chainHalf {
 	return &h.chain.near
 }
 
-// sendDetach sends the router's detach on this half. A near half that has not been answered is
-// refused.
+// sendDetach sends the router's detach on one of the two links of a link route. If the peer's
+// attach has not been answered yet, the link is refused instead.
 func (h *chainHalf) sendDetach(closed bool, err *amqp.Error) {
 	h.detachSent = true
 	switch x := h.chain; {
@@ -509,5 +511,5 @@ func (r *Router) clientOrigin(o *ConnOptions) queuelink.Origin {
 	return origin
 }
 
-// Origin identifies the visitor to a replication source.
+// Origin identifies the client of a listener of role broker to a replication source.
 func (v *Visitor) Origin() queuelink.Origin { return v.r.clientOrigin(&v.o) }

@@ -37,7 +37,8 @@ const (
 	laneMax  = 4096
 )
 
-// blockLane records that the link's next transfer waits for window or output space.
+// blockLane records that the link's next transfer waits for window or output space, so that the
+// later frames of its session must wait behind it to stay in order.
 func (lc *lockedConn) blockLane(out *outLink) {
 	out.blocksLane = true
 	out.sess.lane.blockers++
@@ -156,8 +157,9 @@ func (lc *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 	out.pair.waitingTransfers = nil
 }
 
-// bypassLane sends the lane's dispositions and flows ahead of its blocked transfers. Later ones
-// also bypass the lane until transfers move again.
+// bypassLane sends a session's waiting dispositions and flows ahead of its blocked transfers,
+// because the peer may not open its window until it gets them. Later ones also go ahead until
+// transfers move again.
 func (lc *lockedConn) bypassLane(s *session, b *batch) {
 	l := &s.lane
 	l.bypassing = true

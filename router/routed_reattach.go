@@ -122,7 +122,8 @@ func (rl *routedLinks) routeServes(sends bool, text string) bool {
 	return now
 }
 
-// strayCandidates returns the senders of the address, or its receivers if it has no sender.
+// strayCandidates returns the links that may have to reattach because a link route now covers the
+// address: its senders, or its receivers if it has no sender.
 func (a *addressEntry) strayCandidates() []*link {
 	list := make([]*link, 0, max(len(a.ins), a.outs.len()))
 	for in := range a.ins {

@@ -4,7 +4,9 @@ import (
 	"slices"
 )
 
-// sessionPairing relates the sessions of the near and far halves of routed links.
+// sessionPairing maps the sessions of clients' routed links (near sessions) to the sessions in
+// which the router attaches the onward links (far sessions), so that the links of one session stay
+// together.
 type sessionPairing struct {
 	// use, serves and servesSeveral are set in a session that has far halves.
 	use           sessionUse
@@ -16,15 +18,15 @@ type sessionPairing struct {
 	shares []sessionKey
 }
 
-// A sessionUse says which links may share a far session. Links of different uses share one only if
-// the connection has no free channel.
+// A sessionUse says which onward links may share a session that the router begins towards a broker
+// or another router. Links of different uses share one only if the connection has no free channel.
 type sessionUse uint8
 
 const (
-	forRouted    sessionUse = iota // routed links, and private links that may take part in transactions
-	forConsumers                   // the private links of other consumers
-	forSenders                     // the private links of other senders
-	forSuspects                    // the private link of one sender whose message may end the session
+	forRouted    sessionUse = iota // routed links, and links to external queues that may take part in transactions
+	forConsumers                   // the per-client links of other consumers of external queues
+	forSenders                     // the per-client links of other senders to external queues
+	forSuspects                    // the link of one sender to an external queue, whose message may end the session
 )
 
 // sessionKey identifies a session within the router.
@@ -52,11 +54,11 @@ func (lc *lockedConn) maxRoutedSessions() int {
 	return routedSessions
 }
 
-// routedSession returns a session for the far half of a routed link whose near half is in the
-// session near. Links of the same near session share a far session, which transactions may require.
-// Links of different near sessions are kept apart: a receiver that does not read a large message
-// eventually blocks the session that delivers it, and should block only its own links. Far sessions
-// are shared when there would be too many. 1.19 uses a single session (RT E12).
+// routedSession returns a session for the onward link of a link route whose peer has attached in
+// the session near. Links of the same near session share an onward session, which transactions may
+// require. Links of different near sessions are kept apart: a receiver that does not read a large
+// message eventually blocks the session that delivers it, and should block only its own links.
+// Onward sessions are shared when there would be too many. 1.19 uses a single session (RT E12).
 func (lc *lockedConn) routedSession(near *session) (*session, error) {
 	return lc.pairedSession(near, forRouted)
 }
@@ -118,8 +120,8 @@ func (lc *lockedConn) pairedSession(near *session, use sessionUse) (*session, er
 	return lc.classSession(RoutedSession)
 }
 
-// sharesRoutedSessions reports whether some routed links of different near sessions share a
-// session, or the next would.
+// sharesRoutedSessions reports whether routed links from different client sessions share an onward
+// session on this connection, or the next would.
 func (lc *lockedConn) sharesRoutedSessions() bool {
 	used := 0
 	for _, s := range lc.ownSessions[RoutedSession] {

@@ -12,9 +12,9 @@ import (
 // broker answers a message that violates them by ending the session or connection, which other
 // clients share. The broker's router therefore refuses such a message itself (RT L38).
 
-// noteTerms records the size limit in an external peer's attach. For a private link it also enables
-// the connection's checks of delivery states, because the peer is then a broker even if its product
-// is unknown.
+// noteTerms records the size limit in an external peer's attach. For a client's own link to an
+// external queue it also enables the connection's checks of delivery states, because the peer is
+// then a broker even if its product is unknown.
 func (l *Link) noteTerms(a *amqp.Attach) {
 	if !l.external {
 		return
@@ -154,8 +154,9 @@ func (c *Conn) checkFilters(a *amqp.Attach) *amqp.Error {
 	return nil
 }
 
-// answerTerms sets the terms of the reply to the peer's attach a: the settle modes on which the far
-// end agrees with the peer, and the lower of the far end's size limit and the router's own.
+// answerTerms sets the settle modes and size limit in the reply to a routed link's attach a, given
+// the destination's attach far: the settle modes on which both agree, and the lower of the
+// destination's size limit and the router's own.
 func answerTerms(reply, a, far *amqp.Attach, ownLimit uint64) {
 	reply.SndSettleMode, reply.RcvSettleMode = settleModeFor(a), amqp.Some(amqp.RcvSettleModeFirst)
 	if a.SndSettleMode.Set && far.SndSettleMode == a.SndSettleMode {

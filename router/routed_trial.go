@@ -25,7 +25,8 @@ const (
 	trialLimit    = 10 * time.Second // how long an unfinished trial delays the next
 )
 
-// A trial tests in a separate session whether a broker accepts an attach.
+// A trial tests in a separate session whether a broker accepts an attach, because the broker may
+// refuse it by ending a session that other clients share.
 type trial struct {
 	core      *core
 	to        *Conn
@@ -57,10 +58,10 @@ func (rl *routedLinks) needsTrial(c *Conn, a *amqp.Attach) bool {
 	return c.lock().sharesRoutedSessions()
 }
 
-// tryAddress runs a trial of the attach if one is needed, and calls decide once, with the broker's
-// refusal or nil. It returns the trial, or nil. For a receiver, the caller must end the trial, but
-// only after the real link has been answered: the broker may delete a queue whose last consumer
-// leaves.
+// tryAddress tests an attach in a separate session, if the broker might refuse it by ending a
+// shared one, and calls decide once, with the broker's refusal or nil. It returns the test, or nil.
+// For a receiver, the caller must end the test, but only after the real link has been answered: the
+// broker may delete a queue whose last consumer leaves.
 func (rl *routedLinks) tryAddress(to *Conn, a *amqp.Attach, abandoned func() bool, decide func(*amqp.Error)) *trial {
 	if !rl.needsTrial(to, a) {
 		decide(nil)
@@ -103,7 +104,7 @@ func (t *trial) pass() {
 	}
 }
 
-// end detaches the link of a trial that has passed. t may be nil.
+// end detaches the link of a test attach that the broker has accepted. t may be nil.
 func (t *trial) end() {
 	if t != nil && t.probe.answer != nil {
 		t.probe.detach()

@@ -41,11 +41,13 @@ type shardWork struct {
 	acknowledged, settled int
 }
 
-// shard identifies the link's broker, also after a change of leader.
+// shard returns a name for the part of a queue that the link's broker hosts. It is the id of the
+// broker's store if that is known, and so survives a change of leader.
 func (bl *brokerLink) shard() string { return cmp.Or(bl.store.ID, string(bl.queueHost)) }
 
-// takesShardTurns reports whether a link with a queueEnd is a transacted consumer of several
-// shards.
+// takesShardTurns reports whether a queue's consumer must receive from one of the queue's brokers
+// at a time, because it uses transactions and a transaction can use only one broker. The link must
+// have a queueEnd.
 func (out *outLink) takesShardTurns() bool {
 	qe := out.queueEnd
 	if qe.shards.turn != nil || len(qe.links) < 2 {
@@ -114,7 +116,8 @@ func (out *outLink) limitPresumedTurn() {
 	})
 }
 
-// hasShardTurn reports whether the link's messages may go to its consumer.
+// hasShardTurn reports whether the link's broker may deliver to its consumer now. It is false while
+// a transacted consumer receives from another broker of the same queue.
 func (bl *brokerLink) hasShardTurn() bool {
 	qe := bl.out.queueEnd
 	return qe == nil || qe.shards.turn == nil || qe.shards.turn.BelongsTo(bl.shard())
@@ -146,8 +149,9 @@ func (t *shardTurn) pending() (n int) {
 	return max(n, len(t.open))
 }
 
-// isChanging reports whether another shard is waiting and no message is pending, so that the turn
-// can pass once the current shard has no credit left. t may be nil.
+// isChanging reports whether a transacted consumer is about to switch to another broker of its
+// queue: that broker is waiting and no message is pending, so the switch happens once the current
+// broker has no credit left. t may be nil.
 func (t *shardTurn) isChanging() bool { return t != nil && t.IsAwaited() && t.pending() == 0 }
 
 // isUsedUp reports whether the current shard is unavailable, or has used or drained all the credit
@@ -214,8 +218,8 @@ func (t *shardTurn) reviewIfAwaited() {
 	}
 }
 
-// review asks the core to update the credit offers of the turn's consumers, and of the former
-// consumers in left.
+// review asks the core to recompute the credit that each of a queue's brokers gets for these
+// transacted consumers, and for the former consumers in left.
 func (t *shardTurn) review(left ...*outLink) {
 	if t.reviewDue && len(left) == 0 {
 		return
@@ -231,7 +235,9 @@ func (t *shardTurn) review(left ...*outLink) {
 	})
 }
 
-// noteAcknowledgement keeps a consumer at its shard until the transaction has ended.
+// noteAcknowledgement records that a consumer has acknowledged a message in the transaction. If its
+// queue has several brokers, the consumer receives only from the current one until the transaction
+// has ended.
 func (t *transaction) noteAcknowledgement(out *outLink, settled bool) {
 	if !out.usesQueue() {
 		return

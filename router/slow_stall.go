@@ -48,7 +48,8 @@ type slowWatch struct {
 // stop forgets the links of a connection that has ended.
 func (w *slowWatch) stop() { w.stalls, w.suspects = nil, nil }
 
-// stallTracker is the part of an outgoing link that tracks a slow consumer.
+// stallTracker is the part of an outgoing link that tracks whether its queued deliveries cannot
+// leave, because the consumer grants no credit or session window, or does not read.
 type stallTracker struct {
 	state atomic.Uint32 // a slowconsumer.State; written with the connection's mutex held
 
@@ -64,7 +65,8 @@ type stallTracker struct {
 
 func (out *outLink) slowState() slowconsumer.State { return slowconsumer.State(out.stall.state.Load()) }
 
-// isStalled reports whether distribution should avoid the link. It needs no lock.
+// isStalled reports whether the link's queued deliveries have been unable to leave for so long that
+// distribution should prefer other consumers. It needs no lock.
 func (out *outLink) isStalled() bool { return out.slowState() != slowconsumer.Flowing }
 
 // resume records that the session window and the socket accept data again. If canSend is set,

@@ -18,8 +18,9 @@ import (
 // Only a router nearer to the publisher may know of other consumers. It is notified by an unsettled
 // disposition without a state, which Qpid Dispatch 1.19 ignores.
 
-// responsiveness is the part of an outgoing link that detects an unresponsive consumer. The
-// connection's mutex guards it.
+// responsiveness is the part of an outgoing link that detects a frozen consumer: one that has
+// credit left, has not confirmed all sent deliveries in a flow, and whose session has been silent
+// for half a second. The connection's mutex guards it.
 type responsiveness struct {
 	suspectSince   int64       // when the checks for an unresponsive consumer began; 0 = the link is not checked
 	nextCheck      int64       // time of the next check
@@ -87,7 +88,8 @@ func (lc *lockedConn) watchUnresponsive(out *outLink, dc *deliveryCopy, now int6
 	}
 }
 
-// addSuspect schedules a responsiveness check of the link no later than due.
+// addSuspect schedules a check, no later than due, of whether the link's consumer has gone silent
+// with unsettled deliveries.
 func (lc *lockedConn) addSuspect(out *outLink, now, due int64) {
 	if out.response.suspectSince == 0 {
 		out.response.suspectSince = now

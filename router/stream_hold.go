@@ -24,8 +24,9 @@ const (
 	heldForConsumer
 )
 
-// maxHeldStream is the size in bytes beyond which a stream is no longer held. It is twice
-// RabbitMQ's default size limit.
+// maxHeldStream is the size in bytes up to which a streamed message is buffered until it is
+// complete, for a receiver that mishandles an aborted delivery. It is twice RabbitMQ's default size
+// limit.
 const maxHeldStream = 32 << 20
 
 // holdFor returns whether, and why, a new streamed message must be complete before it is sent on
@@ -59,7 +60,8 @@ func (out *outLink) endsOnAbort() bool {
 	return !peer.isProton // only Proton is known to survive an aborted delivery
 }
 
-// mayHold reports whether there is memory to hold n more bytes of a stream.
+// mayHold reports whether there is memory for n more bytes of a streamed message that is withheld
+// from its receiver until it is complete.
 func (lc *lockedConn) mayHold(s *stream, n int) bool {
 	if s.hold == heldForConsumer {
 		if lc.account.Used.Load() > lc.r.budget.IncompleteLimit() { // one client must not use up the memory that protects the others
@@ -72,8 +74,9 @@ func (lc *lockedConn) mayHold(s *stream, n int) bool {
 	return s.size <= maxHeldStream && lc.r.budget.HalfFree(n)
 }
 
-// reviewHold lets a buffered stream be sent if it is complete after the piece o, or has become too
-// large. All its bytes then cause backpressure.
+// reviewHold decides whether a streamed message that is withheld until it is complete may be sent
+// now: if the piece o completes it, or it has become too large. All its bytes then cause
+// backpressure.
 func (lc *lockedConn) reviewHold(o *outTransfer, b *batch) {
 	s := o.stream
 	s.stalled = false

@@ -17,8 +17,8 @@ type streamWindow struct {
 	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
 	closed  atomic.Bool  // the window is closed; written with the connection locked, together with s.Hold
 
-	// keepsTooMuch is set while the window is closed because the session's outboxes use too much
-	// memory. The connection's lock guards it.
+	// keepsTooMuch is set while the window is closed because the messages that the router retains
+	// for the session's queues use too much memory. The connection's lock guards it.
 	keepsTooMuch bool
 }
 
@@ -77,8 +77,8 @@ func (s *session) closeWindow() {
 	s.s.FlowDue()
 }
 
-// checkOutboxes closes the window of a session whose senders have more credit than there is memory
-// for (QUEUE 3.3).
+// checkOutboxes closes a session's incoming window if the messages that the router retains until
+// their queues settle them use too much memory, although the senders still have credit (QUEUE 3.3).
 func (cr *connReader) checkOutboxes(s *session) {
 	defer cr.lock().unlock()
 	if s.resume != nil && !s.streams.keepsTooMuch && s.resume.outboxes.KeepsTooMuch(&cr.r.budget) {
@@ -89,8 +89,9 @@ func (cr *connReader) checkOutboxes(s *session) {
 	}
 }
 
-// awaitOutboxes reopens a session window that checkOutboxes has closed, once there is memory. It
-// polls, because any other client may free the memory. pause is the previous polling interval.
+// awaitOutboxes reopens a session window that was closed because messages retained for queues used
+// too much memory, once there is memory again. It polls, because any other client may free the
+// memory. pause is the previous polling interval.
 func (co *core) awaitOutboxes(s *session, pause time.Duration) {
 	pause = timing.Backoff{First: time.Millisecond, Max: 250 * time.Millisecond}.Next(pause)
 	co.withConnLocked(s.conn, func(lc *lockedConn, _ *batch) {

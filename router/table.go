@@ -201,9 +201,9 @@ func (co *core) storeForwarding(a *addressEntry) {
 	}
 }
 
-// publishAddress calls storeForwarding and updates the edge routers that track a. If a has become
-// reachable, it resumes its senders and, for a link route, calls routeAppeared. If it has become
-// unreachable, it calls consumersGone.
+// publishAddress makes a change of an address's destinations visible to readers, and to the edge
+// routers that track a. If a has become reachable, it resumes its senders and, for a link route,
+// calls routeAppeared. If it has become unreachable, it calls consumersGone.
 func (co *core) publishAddress(a *addressEntry) {
 	was := a.reachable()
 	co.storeForwarding(a)
@@ -376,8 +376,8 @@ func (co *core) setLocalDestination(a *addressEntry, has bool) {
 	}
 }
 
-// updateEdgeProxies makes an edge router reconcile its proxy links after the producers or consumers
-// of a have changed.
+// updateEdgeProxies makes an edge router attach or detach the links to its interior router that
+// stand for the local producers and consumers of a, after these have changed.
 func (co *core) updateEdgeProxies(a *addressEntry) {
 	if co.edge == nil || co.edge.active() == nil {
 		return

@@ -132,8 +132,8 @@ func (t *timers) close() {
 	<-t.done
 }
 
-// A duty does its work if that is due, and returns when it wants to be called again, or 0 if it
-// waits for wakeLoop. It may be called earlier.
+// A duty is one task of the timer goroutine. It does its work if that is due, and returns when it
+// wants to be called again, or 0 if it waits for wakeLoop. It may be called earlier.
 type duty func(now int64) (next int64)
 
 // every returns a duty that calls f at that interval.

@@ -65,8 +65,9 @@ func (co *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error
 		"there is no topic %q, and a %s subscription needs one: check the name, or create the topic", key.Text(), kind)}
 }
 
-// mayHaveUnknownTopic reports whether an address is a waypoint at a router that has yet to connect
-// to its network for the first time.
+// mayHaveUnknownTopic reports whether an address may be a topic that the router does not know yet:
+// the address is configured to pass through a broker (its phases differ), and the router has yet to
+// connect to its network for the first time.
 func (co *core) mayHaveUnknownTopic(at *addressEntry) bool {
 	if !co.join.isolated || co.catalog.InUse() || at.key.Class() != address.Mobile {
 		return false

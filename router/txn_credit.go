@@ -101,8 +101,8 @@ func (t *transaction) Delay(resume func()) bool {
 	return false
 }
 
-// lacksCreditFor reports whether a sender's broker link lacks the credit to send all of its first
-// count messages. It locks the link's connection.
+// lacksCreditFor reports whether a sender's link to a broker lacks the credit to send all of its
+// first count messages, so that a commit must wait. It locks the link's connection.
 func (bl *brokerLink) lacksCreditFor(count uint32) bool {
 	defer bl.out.conn.lock().unlock()
 	unsent := bl.out.queue.len()

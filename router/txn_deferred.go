@@ -16,8 +16,8 @@ type deferredMessage struct {
 	payload      []byte
 }
 
-// mustBeWhole reports whether a message of several frames is to be deferred, and so cannot be
-// streamed.
+// mustBeWhole reports whether a message of several frames cannot be streamed, because it is sent in
+// a transaction to a multicast or dynamic address, and so is buffered until the commit.
 func (m *message) mustBeWhole() bool {
 	if m.route != nil || !m.in.conn.servesClients() || !isTransactional(m.state) {
 		return false
@@ -53,8 +53,8 @@ func (lc *lockedConn) deferMessage(t *transaction, m *message) {
 	t.deferred = append(t.deferred, x)
 }
 
-// checkDeferred returns the reason why the deferred messages of a transaction cannot be delivered,
-// or "".
+// checkDeferred returns why the messages that the router buffers until the commit cannot be
+// delivered, or "": a dynamic address has lost its consumer.
 func (t *transaction) checkDeferred() string {
 	for _, x := range t.deferred {
 		if x.dynamicEntry != nil && !x.dynamicEntry.deliverable() {
@@ -64,8 +64,9 @@ func (t *transaction) checkDeferred() string {
 	return ""
 }
 
-// endDeferred forwards the deferred messages of a transaction if it has committed, and otherwise
-// drops them. Either way it refunds their memory to c.
+// endDeferred forwards the messages to multicast and dynamic addresses that the router has buffered
+// for a transaction if it has committed, and otherwise drops them. Either way it refunds their
+// memory to c.
 func (co *core) endDeferred(c *Conn, t *transaction, committed bool) {
 	deferred := t.deferred
 	c.account.Charge(-t.charged)

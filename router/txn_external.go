@@ -101,13 +101,14 @@ func (t externalTransaction) excludes(far *link) bool {
 	return t.sole && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
 }
 
-// excludesHostOf reports whether a private link is known to end at another connection than the
-// coordinator's. bl may be nil.
+// excludesHostOf reports whether a client's own link to an external queue cannot take part in the
+// transaction, because it is known to end at another connection than the coordinator's. bl may be
+// nil.
 func (t externalTransaction) excludesHostOf(bl *brokerLink) bool {
 	return t.sole && bl.isPrivate() && t.coordinator.broker != "" && !bl.queueHost.IsOn(t.coordinator.broker)
 }
 
-// routedLink returns the far half of the routed link that carries a message, or nil.
+// routedLink returns the outgoing link of the link route that carries a message, or nil.
 func (m *message) routedLink() *outLink {
 	if m.in.isRouted() {
 		return m.in.pair.out
@@ -127,8 +128,9 @@ func (lc *lockedConn) admitExternalWork(m *message) {
 	}
 }
 
-// isWatchedElsewhere reports whether this file need not track a message's outcome: the message is
-// for an embedded queue, or is on a private link that this router only relays.
+// isWatchedElsewhere reports whether the tracking of external brokers' transactions can ignore a
+// message's outcome: the message is for an embedded queue, or this router only relays it between
+// the client's router and an external queue.
 func (m *message) isWatchedElsewhere() bool {
 	return m.via != nil && !(m.via.private && m.in.conn.servesClients())
 }
@@ -231,7 +233,8 @@ func (lc *lockedConn) endExternalWork(sess *session, id amqp.Serial, b *batch) {
 	}
 }
 
-// releaseCommands sends the held commands of a link that need wait no longer. p may be nil.
+// releaseCommands forwards the commits, and the commands behind them, that a link to an external
+// coordinator has delayed for outcomes that have now arrived. p may be nil.
 func (lc *lockedConn) releaseCommands(p *linkPair, b *batch) {
 	for p != nil && len(p.heldCommands) > 0 && !lc.awaitsOutcomes(p.heldCommands[0].request) {
 		h := p.heldCommands[0]

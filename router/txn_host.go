@@ -45,7 +45,8 @@ type transaction struct {
 	shards shardWork
 }
 
-// decider returns the txn.Transaction of t, which may be nil.
+// decider returns the embedded txn.Transaction, which decides whether and how t commits. It returns
+// nil if t is nil.
 func (t *transaction) decider() *txn.Transaction {
 	if t == nil {
 		return nil
@@ -161,8 +162,8 @@ func (t *transaction) Done(committed bool, err *amqp.Error) {
 	}
 }
 
-// Unblock makes the connection's outboxes reconsider their waiting messages. It implements
-// txn.Host.
+// Unblock makes the router retry the connection's messages that it is buffering for their queues.
+// It implements txn.Host.
 func (t *transaction) Unblock() {
 	t.coordinator.core.postCall(func(*core) {
 		lc := t.coordinator.conn.lock()
@@ -171,10 +172,11 @@ func (t *transaction) Unblock() {
 	})
 }
 
-// Queue implements txn.Path.
+// Queue returns the name of the queue that the link leads to. It implements txn.Path.
 func (bl *brokerLink) Queue() string { return bl.queue }
 
-// Status implements txn.Path.
+// Status reports whether the link to the broker is still attaching, and the error with which it has
+// failed, if any. It implements txn.Path.
 func (bl *brokerLink) Status() (attaching bool, failure *amqp.Error) {
 	return !bl.up && !bl.ended, bl.failure
 }

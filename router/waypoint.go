@@ -18,8 +18,9 @@ import (
 // reports the users of the entries to the catalog, and makes this router's own messages wait until
 // a waypoint exists.
 
-// waypoints tracks the exchanges and messages of this router that need a queue's waypoint. The core
-// owns it, except for waitingBytes.
+// waypoints tracks the exchanges and messages of this router that need a queue's waypoint: the
+// address table entries through which message routing reaches the queue. The core owns it, except
+// for waitingBytes.
 type waypoints struct {
 	core         *core
 	nextHops     map[*addressEntry]struct{} // the addresses to which this router's exchanges forward
@@ -44,8 +45,8 @@ func (w *waypoints) removeNextHop(a *addressEntry) {
 	w.core.external.entryChanged(a)
 }
 
-// phases returns the phases of a queue's waypoint as ASCII digits: those of its address
-// configuration if they differ, or else '0' and '1'.
+// phases returns, as ASCII digits, the phases of the address table entries that lead to a queue and
+// from it: those of its address configuration if they differ, or else '0' and '1'.
 func (w *waypoints) phases(name string) (ingress, egress byte) {
 	if cfg := w.core.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
 		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
@@ -60,10 +61,10 @@ const (
 	joinDelay  = 2 * time.Second
 )
 
-// delays reports whether a queue's waypoint must wait before it feeds an egress address that has
-// just gained its first consumer. A router that is joining may offer a browser there, or a consumer
-// with a selector, which it is about to move to the queue. The waypoint would consume messages for
-// them.
+// delays reports whether the autolink from a queue must wait before it delivers to the address a,
+// which has just gained its first consumer. A router that has just connected may offer a browser
+// there, or a consumer with a selector, which it is about to attach to the queue directly. The
+// autolink would consume messages for them.
 func (w *waypoints) delays(a *addressEntry) bool {
 	if !w.core.catalog.IsNamed(a.key) {
 		return false
@@ -113,21 +114,24 @@ const (
 	maxWaitingBytes      = 32 << 20
 )
 
-// usesWaypoint reports whether a link that is bound to a queue's address needs the waypoint,
-// because it cannot move to broker links. A link from another router does not count: that router
-// requests the waypoint for its own users.
+// usesWaypoint reports whether a link that is bound to a queue's address needs message routing
+// through autolinks (the queue's waypoint), because the router cannot give it its own links to the
+// broker. A link from another router does not count: that router requests the waypoint for its own
+// users.
 func (l *link) usesWaypoint() bool {
 	return !l.adoptable && !l.waypoint && !l.hasBinding() && !l.conn.opts.Role.OfRouters()
 }
 
-// linkBound requests a queue's waypoint if a link that was just bound to its address needs it.
+// linkBound requests the autolinks that connect a queue to its address, if a link that was just
+// bound to that address cannot reach the queue otherwise.
 func (w *waypoints) linkBound(l *link, a *addressEntry) {
 	if l.usesWaypoint() {
 		w.entryUsed(a)
 	}
 }
 
-// entryUsed schedules a request for the waypoint, if the address is a queue's.
+// entryUsed schedules a request for the autolinks that connect a queue to the address a, if a is a
+// queue's address and they are not requested yet.
 func (w *waypoints) entryUsed(a *addressEntry) {
 	if w.core.catalog.IsNamed(a.key) && !w.core.catalog.AsksForWaypoint(a.key.Text()) {
 		w.core.catalog.Touch(a.key.Text())
@@ -135,8 +139,8 @@ func (w *waypoints) entryUsed(a *addressEntry) {
 }
 
 // PrepareNextHops treats the next hops of exchange bindings as in use until release is called, so
-// that the queues among them get their waypoints before the bindings exist. reached reports whether
-// all of these queues that are online have become reachable.
+// that the queues among them get the autolinks that lead to them before the bindings exist. reached
+// reports whether all of these queues that are online have become reachable.
 func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, release func()) {
 	var hops []*hop
 	r.callCore(func(co *core) {
@@ -175,8 +179,8 @@ func (w *waypoints) awaitsNextHop() bool {
 	return false
 }
 
-// isMissing reports whether an address is that of an online queue, and has no destination although
-// the waypoint may give it one.
+// isMissing reports whether an address leads to an online queue, but has no destination because the
+// autolink to the queue is not in place yet.
 func (w *waypoints) isMissing(a *addressEntry) bool {
 	if _, egress := w.phases(a.key.Text()); a.reachable() || a.key[1] == egress {
 		return false
@@ -192,9 +196,10 @@ func (cfg *AddressConfig) changesRouting() bool {
 	return cfg.Distribution != Balanced || cfg.IngressPhase != 0 || cfg.EgressPhase != 0 || cfg.Fallback || cfg.Pattern != ""
 }
 
-// RequestWaypointsUnder requests the waypoints of this router's queues that a new address
-// configuration will match. It returns the names of the newly requested queues, by broker. A
-// waypoint that exists before the configuration is added keeps its own configuration.
+// RequestWaypointsUnder requests the waypoints (autolinks and address configuration) of this
+// router's queues that a new address configuration will match. It returns the names of the newly
+// requested queues, by broker. A waypoint that exists before the configuration is added keeps its
+// own configuration.
 func (r *Router) RequestWaypointsUnder(cfg AddressConfig) map[string][]string {
 	pattern, err := address.ParsePattern(cfg.Prefix, cfg.Pattern)
 	if err != nil || !cfg.changesRouting() {
@@ -227,8 +232,8 @@ func (w *waypoints) hasUser(name string) bool {
 }
 
 // awaitWaypoint takes over a message of the router itself, such as a management reply, if its
-// address is a queue's. It sends the message behind the earlier ones, once the queue has a
-// waypoint. It reports false if it has not taken the message.
+// address is a queue's. It sends the message behind the earlier ones, once an autolink leads to the
+// queue. It reports false if it has not taken the message.
 func (r *Router) awaitWaypoint(to string, name address.Name, msg []byte) bool {
 	w, size := &r.core.waypoints, int64(len(msg)+queuedOverhead)
 	if _, live := w.core.catalog.QueueAt(address.MobileKey('0', name.String())); !live {

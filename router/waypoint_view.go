@@ -15,9 +15,9 @@ import (
 // pass between the calls.
 const namesPerStep = 500
 
-// HostedWaypoints describes the waypoints of this router's queues and topics with the given names.
-// Without names, it describes at least the queues and topics in the address space space, which may
-// be "".
+// HostedWaypoints describes, for management, the autolinks and address phases of this router's
+// queues and topics with the given names. Without names, it describes at least the queues and
+// topics in the address space space, which may be "".
 func (r *Router) HostedWaypoints(space string, names ...string) (all []directory.Waypoint) {
 	if len(names) == 0 {
 		r.callCore(func(co *core) { names = co.catalog.HostedNames(space) })
@@ -28,7 +28,7 @@ func (r *Router) HostedWaypoints(space string, names ...string) (all []directory
 }
 
 // AddressesWithWaypoints returns what [Router.Addresses] would if every queue and topic in an
-// address space had its waypoint.
+// address space were connected to the address table by autolinks, which few really are.
 func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressInfo {
 	var names []string
 	for _, key := range only {
@@ -65,10 +65,10 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 	return list
 }
 
-// countRelayedConsumers adds to list the consumers of external queues whose private links pass
-// through this router, because no router announces them. As at a waypoint, an edge router with such
-// consumers counts as one local subscriber, and an interior neighbour that leads to any counts as
-// one remote router.
+// countRelayedConsumers adds to list the consumers whose own links to an external queue pass
+// through this router, because no router announces them. As with autolinks, an edge router with
+// such consumers counts as one local subscriber, and an interior neighbour that leads to any counts
+// as one remote router.
 func (r *Router) countRelayedConsumers(list []AddressInfo) {
 	rows := map[address.Key]*AddressInfo{}
 	var names []string
@@ -117,8 +117,8 @@ func (r *Router) forEachName(names []string, f func(w *waypoints, name string)) 
 	}
 }
 
-// appendAddresses appends the entries that the waypoints of a name would create in the address
-// table, without deliveries.
+// appendAddresses appends the management rows for the address table entries that a queue or topic
+// would have if autolinks connected it to its address. The rows count no deliveries.
 func (w *waypoints) appendAddresses(list []AddressInfo, name string, none *AddressCounts) []AddressInfo {
 	ingress := AddressInfo{Distribution: Balanced, Priority: -1, AddressCounts: none}
 	egress := ingress
@@ -152,7 +152,8 @@ func (w *waypoints) appendAddresses(list []AddressInfo, name string, none *Addre
 	return list
 }
 
-// hosted describes the waypoint of a name at each of this router's brokers that serves it.
+// hosted describes the autolinks and address phases of a queue or topic at each of this router's
+// brokers that serves it.
 func (w *waypoints) hosted(name string) []directory.Waypoint {
 	all := w.core.catalog.HostedWaypoints(name)
 	for i := range all {

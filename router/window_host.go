@@ -133,8 +133,8 @@ func (in *inLink) hasUnsettledFrom(before int64, count uint32) bool {
 	return count == 0
 }
 
-// endEnlargement gives the sender a new window of the ordinary size. The messages in flight return
-// no credit.
+// endEnlargement gives a sender whose credit window was enlarged for a long round trip a new window
+// of the ordinary size. The messages in flight return no credit.
 func (lc *lockedConn) endEnlargement(in *inLink) {
 	count := in.pending()
 	for d := in.first; d != nil; d = d.next {

@@ -37,8 +37,8 @@ func (r backoff) sent(have, want int64, now time.Time, first time.Duration) back
 	return backoff{want, now, r.since, timing.Backoff{First: first, Max: maxRetry}.Next(r.wait)}
 }
 
-// shorten limits the delay to first, unless the request has been unanswered for so long that the
-// reply is probably late.
+// shorten limits the delay before a request is repeated to first, unless the request has been
+// unanswered for so long that the reply is probably late rather than lost.
 func (r *backoff) shorten(now time.Time, first time.Duration) {
 	if now.Sub(r.since) < quickRetryTime {
 		r.wait = min(r.wait, first)
