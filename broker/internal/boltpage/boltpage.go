@@ -53,7 +53,8 @@ func (f File) read(at, n int64) []byte {
 	return b
 }
 
-// A Bucket is the root of a tree.
+// A Bucket is a bbolt bucket: the root of its B+ tree, which is a page or is stored inline, and its
+// sequence counter.
 type Bucket struct {
 	Sequence uint64
 

@@ -31,7 +31,8 @@ type Median struct {
 	others map[string]reading // by member id; a member that has fallen silent keeps its last reading
 }
 
-// New returns the view of the member self. wall, if not nil, replaces the local wall clock.
+// New returns the Median that computes the cluster's common time at the member self. wall, if not
+// nil, replaces the local wall clock.
 func New(self string, wall func() time.Time) *Median {
 	m := &Median{self: self, wall: func(now time.Time) time.Time { return now }, start: time.Now(), others: map[string]reading{}}
 	if wall != nil {

@@ -33,7 +33,8 @@ func (l *Histogram) Quantile(q float64) time.Duration {
 	return 0
 }
 
-// A Meter follows a series of durations. It is safe for concurrent use.
+// A Meter records durations, such as those of disk syncs, and reports their recent median,
+// quantiles and totals. It is safe for concurrent use.
 type Meter struct {
 	mu     sync.Mutex
 	all    Histogram

@@ -139,7 +139,8 @@ func ReleaseCount(m *queue.Message) int64 {
 	return count
 }
 
-// WithRelease returns the added annotations that a message has after one more counted release.
+// WithRelease returns m.Annotations with the release count increased by one. That count says how
+// many of the message's failed deliveries were only releases.
 func WithRelease(m *queue.Message) []byte {
 	count := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol(releaseCountAnnotation), Value: ReleaseCount(m) + 1}})
 	return bytes.Clone(MergeAnnotations(m.Annotations, count))

@@ -115,7 +115,8 @@ func setPath(m *queue.Message, path []string) {
 	}
 }
 
-// RemovePath makes a dead letter forget the topics that it has passed.
+// RemovePath removes the annotation that lists the topics a dead letter has passed, so that loop
+// detection starts again.
 func RemovePath(m *queue.Message) {
 	if annotationText(m.Payload, deadLetterPath) != "" {
 		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
@@ -124,7 +125,8 @@ func RemovePath(m *queue.Message) {
 	}
 }
 
-// cutReturn returns a path without its mark of a return, and the subscription in that mark, or "".
+// cutReturn removes from a dead letter's path the final mark that says it has looped back to a
+// topic. It also returns the hash of the subscription that may continue the loop, or "".
 func cutReturn(path []string) (_ []string, subscription string) {
 	if last := len(path) - 1; last >= 0 && strings.HasPrefix(path[last], returnMark) {
 		return path[:last], path[last][len(returnMark):]
@@ -147,8 +149,9 @@ func extendPath(m *queue.Message, from string) []string {
 	return path
 }
 
-// EnterTopic adds a topic to the path of a dead letter. takers has the subscriptions that want it,
-// and name returns the name of one.
+// EnterTopic adds a topic to the annotation that lists where a dead letter has been, so that a loop
+// cannot multiply it; see [IsRepeat]. takers has the subscriptions that want it, and name returns
+// the name of one.
 func EnterTopic[S any](letter *queue.Message, topic string, takers []S, name func(S) string) {
 	path, step := pathOf(letter.Payload), pathStep(topic)
 	for i := 0; i+1 < len(path); i += 2 {

@@ -10,7 +10,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Limits are those of broker.Limits, with the default for Memory applied.
+// Limits are the memory and disk quotas, in bytes, and the limits on the number of queues, for the
+// broker, each user and each tenant. They are those of broker.Limits, with the default for Memory
+// applied.
 type Limits struct {
 	Memory, UserMemory, TenantMemory int64
 	UserDisk, TenantDisk             int64
@@ -41,11 +43,13 @@ type Book struct {
 	templates      map[templateShare]int // the number of queues of each template, for each tenant and in total
 	severalTenants bool                  // two tenants have had some usage at the same time
 
-	declared int64 // bytes of declared queues, not in total: all Shares, and each group's largest Backlog
+	// declared is the bytes of memory in the operator's queues, which total does not include: all
+	// Shares, and the largest Backlog of each group of subscriptions that share payloads.
+	declared int64
 	backlogs sharedBacklogs
 }
 
-// sums has the users or tenants that have some usage.
+// sums maps the name of a user or tenant to its total usage. Names without usage are removed.
 type sums map[string]*Usage
 
 func (s sums) of(name string) Usage {
@@ -135,7 +139,7 @@ func (b *Book) Charge(a *Account, n int64) {
 	}
 }
 
-// Close releases a whole account.
+// Close refunds all the memory in an account to its user, its tenant and the broker.
 func (b *Book) Close(a *Account) { b.Charge(a, -a.charged) }
 
 // AssignUser moves an account that has no user yet, with its charges, to the given user.
@@ -211,7 +215,8 @@ func (b *Book) CountInTemplate(prefix, user string, delta int) {
 	}
 }
 
-// ForgetTemplates resets the queue counts of all templates.
+// ForgetTemplates resets the queue counts of all templates, so that the caller can count them again
+// after the templates have changed.
 func (b *Book) ForgetTemplates() { clear(b.templates) }
 
 // Verify returns an error for each sum in b that differs from recount, a new Book to which the

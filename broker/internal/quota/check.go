@@ -25,10 +25,11 @@ const (
 	ClientHeadroom                 // for a client with at most 1/32 of the limit
 )
 
-// CheckMemory returns why an account cannot have n more bytes, or nil. It has the headroom h while
-// it is small. Each step of headroom adds 1/8 to the quotas of the user and its tenant, and 1/16 of
-// the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little,
-// unless their tenant uses much.
+// CheckMemory returns why an account cannot have n more bytes, or nil. An account with at most 1/32
+// of the broker's limit gets the extra allowance h, so that small clients keep working. Each step
+// of headroom adds 1/8 to the quotas of the user and its tenant, and 1/16 of the limit to the 3/4
+// that large accounts may fill. The last 1/8 is for users that use little, unless their tenant uses
+// much.
 func (b *Book) CheckMemory(h Headroom, a Account, n int64) *amqp.Error {
 	switch limit := b.limits.Memory; b.exceeded(h, a, n, 0) {
 	case userQuota:
@@ -103,8 +104,8 @@ type diskQuota struct {
 // LimitsDisk reports whether there is a disk quota.
 func (b *Book) LimitsDisk() bool { return b.limits.UserDisk > 0 || b.limits.TenantDisk > 0 }
 
-// exceededDisk returns the quota of which a user would have less than reserve percent left with n
-// more bytes.
+// exceededDisk returns the user's or tenant's disk quota of which a user would have less than
+// reserve percent left with n more bytes.
 func (b *Book) exceededDisk(user string, n, reserve int64) (_ diskQuota, exceeded bool) {
 	if user == "" || !b.LimitsDisk() {
 		return diskQuota{}, false
@@ -157,8 +158,9 @@ func (b *Book) HasSpareDisk(user string, n int64) bool { return b.fitsDisk(user,
 // Subscriptions that are at the quota before the commit get no copies.
 const commitExcess = 100
 
-// FitsCommit reports whether a commit may store n more bytes for a user. mayMiss says that they are
-// for a subscription that misses messages when it is full.
+// FitsCommit reports whether the disk quotas let a transaction's commit store n more bytes for a
+// user. mayMiss says that they are for a subscription that misses messages when it is full, which
+// may exceed a quota by commitExcess percent.
 func (b *Book) FitsCommit(user string, n int64, mayMiss bool) bool {
 	if mayMiss {
 		return b.fitsDisk(user, n, -commitExcess)

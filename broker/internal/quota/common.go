@@ -19,7 +19,8 @@ type Common struct {
 	queues   int
 }
 
-// Common returns the broker's present memory use. queues is its number of queues.
+// Common returns a snapshot of the memory that all queues and clients use together, which decides
+// whether queues pause their senders. queues is the broker's number of queues.
 func (b *Book) Common(queues int) Common {
 	return Common{limit: b.limits.Memory, used: b.total.Memory + b.declared, declared: b.declared, queues: queues}
 }
@@ -37,9 +38,10 @@ func (c Common) IsCritical() bool { return c.used > c.limit/8*7 }
 // that keep up.
 func (c Common) allowance() int64 { return c.limit / 8 / int64(max(c.queues, 32)) }
 
-// Pauses reports whether a queue that holds size bytes must pause its senders. paused is its
-// current state. midWork says that a client may have to send in order to finish a transaction, or
-// its work on a message.
+// Pauses reports whether a queue that holds size bytes must pause its senders to keep the broker
+// within maxMemory. Large queues pause at three quarters of it, and all but the smallest at seven
+// eighths. paused is its current state. midWork says that a client may have to send in order to
+// finish a transaction, or its work on a message.
 func (c Common) Pauses(size int64, paused, midWork bool) bool {
 	if !c.IsScarce() || size <= c.allowance() {
 		return false
@@ -63,11 +65,12 @@ func (c Common) WithoutClients() Common {
 	return c
 }
 
-// Room returns the credit for messages of that size while memory is scarce: about a quarter of what
-// is free.
+// Room returns how much credit a queue may give for messages of size bytes while the broker's
+// memory is scarce: enough for about a quarter of what is free, and at least 1.
 func (c Common) Room(size int64) int64 { return max(1, max((c.limit-c.used)/4, c.allowance())/size) }
 
-// A Share is the memory of one declared queue.
+// A Share is the bytes of memory that one of the operator's queues counts towards the broker's
+// maxMemory. No user's quota is charged for them.
 type Share struct{ size int64 }
 
 // ResizeShare sets the bytes of memory that a declared queue counts towards maxMemory.

@@ -11,7 +11,8 @@ import (
 const deadLetterExcess = 25
 
 // CheckExtraQueue returns an error if one more queue, with the given usage, would take a user's
-// tenant too far beyond a quota.
+// tenant too far beyond a quota. It is for a queue that dead letters create or that the tenant
+// takes over, which may exceed a quota by deadLetterExcess percent.
 func (b *Book) CheckExtraQueue(user string, t Template, more Usage) *amqp.Error {
 	for _, bound := range b.queueBounds(user, t) {
 		leavesNone := bound.shared > 0 && bound.used >= max(bound.most, bound.shared-bound.shared/16) // too few queues would be left for another tenant to start
@@ -65,8 +66,8 @@ func (b *Book) CheckDeadLetter(q *QueueAccount, m Usage) *amqp.Error {
 	return nil
 }
 
-// CheckScarcity returns an error if large queues would be refused for the broker's limit with n
-// more bytes of memory in use.
+// CheckScarcity returns an error if n more bytes would bring the memory in use above three quarters
+// of the broker's limit, where messages for large queues are refused.
 func (b *Book) CheckScarcity(n int64) *amqp.Error {
 	if b.total.Memory+n <= b.limits.Memory/4*3 {
 		return nil

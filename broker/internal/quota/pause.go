@@ -14,9 +14,9 @@ const (
 // Smallest returns the lowest memory limit that can apply to a user, in bytes.
 func (b *Book) Smallest() int64 { return min(b.Usable(""), b.tenantMemory()) }
 
-// IsShort reports whether a subscription, with its usage increased by more, would have less than
-// stopReserve percent of a quota left. If wasShort, its previous result, is set, resumeReserve
-// applies instead.
+// IsShort reports whether a subscription must pause its publishers because, with its usage
+// increased by more, it would have less than stopReserve percent of a quota left. If wasShort, its
+// previous result, is set, resumeReserve applies instead.
 func (b *Book) IsShort(q *QueueAccount, more Usage, wasShort bool) bool {
 	reserve := int64(stopReserve)
 	if wasShort {
@@ -35,12 +35,14 @@ func (b *Book) Crowds(q *QueueAccount, more Usage) bool {
 	return b.IsShort(q, more, false) && !b.Fits(q, twice)
 }
 
-// Fits reports whether a queue stays within all limits with a message.
+// Fits reports whether a queue stays within the memory and disk limits of its user, its tenant and
+// the broker if a message with the usage m is added.
 func (b *Book) Fits(q *QueueAccount, m Usage) bool {
 	return b.fitsDisk(q.User(), m.Disk, 0) && b.exceeded(QueueHeadroom, q.memory, m.Memory, 0) == withinLimits
 }
 
-// A Publish is a message to a topic, as it concerns the subscriptions of one user that want it.
+// A Publish describes what a message to a topic would add to the subscriptions of one user, so that
+// [Book.MayWait] can decide whether it waits for quota or is refused.
 type Publish struct {
 	Publisher string // the user who sent the message
 	Copy      Usage  // the usage of the copy for the subscription that lacks space

@@ -28,7 +28,8 @@ const (
 	headerSize = 2 * slotSize
 )
 
-// SyncsPerValue is how many syncs in a row [Log.Set] takes.
+// SyncsPerValue is how many consecutive disk syncs [Log.Set] takes to store a value, such as a
+// vote: one for each copy of the header.
 const SyncsPerValue = headerSize / slotSize
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

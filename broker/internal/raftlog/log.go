@@ -330,8 +330,8 @@ func (l *Log) SizeAfter(index uint64) (size int64) {
 	return size
 }
 
-// Excess returns the last entry of the segments that can be deleted while at least keep bytes and
-// the last segment remain. It returns 0 if there are none.
+// Excess returns the index up to which old entries can be deleted, in whole segments, while at
+// least keep bytes and the last segment remain. It returns 0 if no segment can be deleted.
 func (l *Log) Excess(keep int64) uint64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -343,8 +343,9 @@ func (l *Log) Excess(keep int64) uint64 {
 	return 0
 }
 
-// Confirm records in the header which entries are durable. Unlike the watermark, that survives a
-// power failure.
+// Confirm records in the header which entries are synced, so that later damage to them is not
+// mistaken for an interrupted write. Unlike the watermark file, the header survives a power
+// failure.
 func (l *Log) Confirm() error {
 	l.headerMu.Lock()
 	defer l.headerMu.Unlock()

@@ -31,7 +31,8 @@ var commands = [...]func() any{
 // call.
 const maxMerged = 4 << 20
 
-// A call is one or more consecutive requests that get the same answer.
+// A call is one Raft request, or several consecutive AppendEntries requests merged so that they
+// share a sync. Each of them gets the same answer.
 type call struct {
 	rpc      raft.RPC
 	requests int
@@ -142,7 +143,8 @@ func LastIndex(req *raft.AppendEntriesRequest) uint64 {
 	return req.PrevLogEntry + uint64(len(req.Entries))
 }
 
-// IsHeartbeat reports whether req says nothing about the log.
+// IsHeartbeat reports whether req is only a leader's heartbeat: it has no entries, no previous
+// entry and no commit index.
 func IsHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return LastIndex(req) == 0 && req.LeaderCommitIndex == 0
 }

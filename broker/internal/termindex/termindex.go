@@ -46,7 +46,9 @@ func (a Attribute) Term(value []byte) Term {
 // A Clause is a set of terms, of which a message must have at least one.
 type Clause []Term
 
-// An Index lists each item under the terms of one of its clauses. The zero value is empty.
+// An Index finds the items, such as selectors or patterns, that may match a message without testing
+// them all. It lists each item under the attribute values (terms) of one of its clauses. The zero
+// value is empty.
 type Index[T any] struct {
 	lists   map[Term][]*listing[T]
 	peak    int // the most terms that lists has had

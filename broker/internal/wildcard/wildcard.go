@@ -16,7 +16,8 @@ import (
 // MaxWords is the length of the longest name that an [Index] can look up.
 const MaxWords = 63
 
-// An Index holds items with patterns. The zero value is empty.
+// An Index finds the items whose wildcard patterns match a name, without testing every pattern. The
+// zero value is empty.
 type Index[T any] struct {
 	entries termindex.Index[*entry[T]] // each pattern is indexed under one of its words
 	words   map[string]*word
