@@ -20,7 +20,8 @@ const (
 	entriesPerPage = 8
 )
 
-// An entryKind is the first byte of an entry. The length of its content and the content follow.
+// An entryKind says what an entry in the ledger, the stored state for resuming links, describes. It
+// is the entry's first byte. The length of its content and the content follow.
 type entryKind byte
 
 const (
@@ -32,7 +33,9 @@ const (
 	entryForwarder entryKind = 'o' // at the source, the forwardRecord of a queue with forwardTo
 )
 
-// A ledgerEntry ties a value to the ledger page that stores it. The entry is a field of that value.
+// A ledgerEntry is embedded in a value that must survive a restart or failover so that links can be
+// resumed. It says how to encode the value, and which page (message) of the ledger, an internal
+// queue, stores it.
 type ledgerEntry struct {
 	kind  entryKind
 	value interface{ appendEntry([]byte) []byte }
@@ -65,7 +68,8 @@ func (g *ledger) put(e *ledgerEntry) {
 	g.touch(e.page)
 }
 
-// remove removes an entry, if the ledger has it.
+// remove schedules an entry to be deleted from the store by the ledger's next write, if the ledger
+// has it.
 func (g *ledger) remove(e *ledgerEntry) {
 	if p := e.page; p != nil {
 		p.entries = slices.DeleteFunc(p.entries, func(other *ledgerEntry) bool { return other == e })
@@ -81,7 +85,8 @@ func (g *ledger) touch(p *ledgerPage) {
 	}
 }
 
-// write adds the changed pages to the store batch.
+// write adds the changed pages of link-resumption state to the batch that the store commits next,
+// and has the waiters called when that batch is finished.
 func (g *ledger) write(k *core) {
 	for _, p := range g.dirty {
 		p.dirty = false

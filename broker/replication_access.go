@@ -10,14 +10,16 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A logPeer is the remote end of a link to a replicationSource.
+// A logPeer identifies the remote end of a link to a replication log (a replicationSource),
+// normally another site's bridge, so that its access can be checked.
 type logPeer struct {
 	queuelink.Origin
 	conn   *conn
 	linkID string // shared by the two links of a bridge; "" for other links
 }
 
-// logPeer identifies the peer of a link. a is nil for an anonymous sender.
+// logPeer returns the identity of the peer of a link to a replication log, for access checks. a is
+// nil for an anonymous sender.
 func (c *conn) logPeer(a *amqp.Attach) *logPeer {
 	p := &logPeer{conn: c}
 	if visitor, ok := c.guard.(interface{ Origin() queuelink.Origin }); ok {
@@ -75,7 +77,8 @@ func (p *logPeer) authorizeHandover(k *core, n *node) *amqp.Error {
 	return errNotTheBridge(n, p.String())
 }
 
-// expelUnauthorized detaches the links that a source's new settings do not admit.
+// expelUnauthorized detaches the links to a replication log whose peers no longer match its
+// bridgeUser or bridgeRouter after an update.
 func (g *replicationLog) expelUnauthorized(k *core) {
 	for _, l := range g.n.senders {
 		if e := l.logPeer.authorize(g.n); e != nil {

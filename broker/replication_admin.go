@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// BridgeInfo is the definition and status of a bridge, for management.
+// BridgeInfo is the definition and status of a bridge, which applies another site's replication
+// events to local replicas, for management.
 type BridgeInfo struct {
 	Definition queue.Definition
 	BridgeStats
@@ -31,7 +32,8 @@ const (
 	ReplicaOrphaned    ReplicaState = "orphaned"    // its queue was deleted, and it is empty
 )
 
-// bridgeOf returns the bridge that feeds a queue or has fed it, or nil.
+// bridgeOf returns the bridge that replicates, or has replicated, another site's queue into q, or
+// nil.
 func (k *core) bridgeOf(q *queue.Queue) *bridge {
 	if n := k.nodes[q.Definition.Feed.Bridge]; n != nil {
 		return n.bridge
@@ -105,8 +107,9 @@ func (b *Broker) StaleReplicas() (count int) {
 	return count
 }
 
-// ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the
-// source. It does nothing to a bridge in any other state.
+// ResumeBridge restarts a replication bridge that has stopped because events from the other site
+// are missing. Its replicas are resynced from the source. It does nothing to a bridge in any other
+// state.
 func (b *Broker) ResumeBridge(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.bridge == nil {
@@ -181,7 +184,8 @@ func (n *node) toPromote(k *core, force bool) (copies []*node, err error) {
 	return copies, nil
 }
 
-// checkPromotion returns why a replica can be promoted only by force, or nil.
+// checkPromotion returns an error if a replica is stale or incomplete, so that it can be promoted
+// only by force.
 func (n *node) checkPromotion(k *core) error {
 	switch d, state := n.q.Definition, k.replicaState(n.q); {
 	case state == ReplicaStale:
@@ -192,8 +196,8 @@ func (n *node) checkPromotion(k *core) error {
 	return nil
 }
 
-// claim marks the replica n as waiting for its source to hand over the live role, and adds that
-// handover to the next request of its bridge, feed.
+// claim starts an orderly promotion of the replica n. It marks n as waiting for the other site to
+// hand the live queue over, and adds that handover to the next request of its bridge, feed.
 func (n *node) claim(k *core, feed *bridge) {
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.Claim(ops, true) })
 	feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
@@ -228,7 +232,8 @@ func (n *node) promote(k *core, hasAll bool) {
 	}
 }
 
-// BridgeState is the state of a bridge. Its values are stable, so programs may compare them.
+// BridgeState says whether a replication bridge is applying the other site's events, or why not.
+// Its values are stable, so programs may compare them.
 type BridgeState string
 
 // The states of a bridge.
@@ -239,7 +244,8 @@ const (
 	BridgeGap        BridgeState = "gap"     // events are missing, and an operator must resume the bridge
 )
 
-// BridgeStats is the status of a bridge. Its counters start at 0 when the process starts.
+// BridgeStats is the status of a bridge, which applies another site's replication events to local
+// replicas. Its counters start at 0 when the process starts.
 type BridgeStats struct {
 	State      BridgeState
 	Why        string // why the bridge is not running

@@ -92,7 +92,8 @@ const (
 	eventWindowBytes  = 16 << 20
 )
 
-// window is the maximum number of unsettled events.
+// window returns how many replication events the bridge lets the other site send before it has
+// settled them.
 func (b *bridge) window() int {
 	batches := 4 * max(1, b.settings().Ack)
 	if b.settings().Ack != defaultAck || b.recentSize == 0 {
@@ -111,7 +112,8 @@ func (b *bridge) noteEventSize(k *core, size int) {
 	}
 }
 
-// An eventLink owns a bridge's receiving link, and a requestLink its sending link.
+// An eventLink owns the link on which a bridge receives another site's replication events, and a
+// requestLink the link on which it sends requests to that site.
 type (
 	eventLink   struct{ *bridge }
 	requestLink struct{ *bridge }
@@ -157,8 +159,9 @@ func (b *bridge) poll(k *core) {
 	}
 }
 
-// attach begins a session with the bridge's two links on the uplink, grants credit and prepares the
-// first request. If the session cannot begin, it schedules a retry.
+// attach begins a session on the router's connection, with one link for the other site's
+// replication events and one for requests. It grants credit and prepares the first request. If the
+// session cannot begin, it schedules a retry.
 func (b *bridge) attach(k *core) {
 	c := k.uplink
 	c.markDirty(k)

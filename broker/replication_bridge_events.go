@@ -14,7 +14,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// A receivedEvent is an event with the id of its delivery.
+// A receivedEvent is a replication event from another site, with the id of its delivery, which is
+// settled once the event is applied.
 type receivedEvent struct {
 	id    amqp.Serial
 	event replica.Event
@@ -73,9 +74,10 @@ func parseEvent(payload []byte) (replica.Event, error) {
 }
 
 // handleEvent applies an event if it is the next one, acknowledges and drops it if it is a
-// duplicate, and buffers it otherwise. It then applies the buffered events that are due. It may
-// first adopt the event's log as the bridge's origin, or invalidate the origin if the source's run
-// has changed.
+// duplicate, and buffers it otherwise. It then applies the buffered events that are due. A bridge
+// that follows no replication log yet starts to follow the event's. If another process of the
+// source has reused the last applied number, the log counts as a different one; see
+// invalidateOrigin.
 func (b *bridge) handleEvent(k *core, id amqp.Serial, e replica.Event) {
 	d := b.n.q.Definition
 	if d.Feed.Origin == "" && !b.syncRequested() {
@@ -280,7 +282,9 @@ func (b *bridge) replenishCredit(k *core) {
 	}
 }
 
-// adoptLog makes the bridge follow the log that e comes from, starting at e.
+// adoptLog makes the bridge follow the replication log that e comes from, with e as the next event
+// to apply. It stores the log's id, and the offset between that log's sequence numbers and the
+// bridge's.
 func (b *bridge) adoptLog(k *core, e *replica.Event) {
 	if b.sameRun(e) {
 		for _, q := range b.fedQueues(k) {
@@ -308,7 +312,8 @@ func (b *bridge) invalidateOrigin(k *core) {
 	}
 }
 
-// fedQueues returns the queues that the bridge feeds from the log that it currently follows.
+// fedQueues returns the local queues that the bridge updates, or has updated, from the replication
+// log that it currently follows.
 func (b *bridge) fedQueues(k *core) []*queue.Queue {
 	d := b.n.q.Definition
 	return slices.DeleteFunc(slices.Clone(k.state.All()), func(q *queue.Queue) bool {
@@ -316,8 +321,8 @@ func (b *bridge) fedQueues(k *core) []*queue.Queue {
 	})
 }
 
-// startAtFirstBuffered adopts the log of the first buffered event, and gives the buffered events
-// their local sequence numbers.
+// startAtFirstBuffered makes the bridge follow the replication log of the first buffered event,
+// starting at that event, and renumbers the buffered events accordingly.
 func (b *bridge) startAtFirstBuffered(k *core) {
 	_, a, _ := b.firstBuffered()
 	b.adoptLog(k, &a.event)
@@ -346,10 +351,10 @@ func (b *bridge) handleMissingEvent(k *core) {
 	b.replenishCredit(k)
 }
 
-// handleGap applies the bridge's gap policy: it stops the bridge, skips the missing events, or asks
-// for a resync. If the source's log has changed, the policy that skips stops the bridge instead. It
-// does nothing while another request to the source is pending. why describes the gap to the
-// operator.
+// handleGap reacts to replication events that are permanently missing, as the bridge's gap policy
+// says: it stops the bridge, skips the missing events, or asks for a resync. If the source's log
+// has changed, the policy that skips stops the bridge instead. It does nothing while another
+// request to the source is pending. why describes the gap to the operator.
 func (b *bridge) handleGap(k *core, why string) {
 	if b.awaitingOutcome || b.nextRequest.Sync || b.nextRequest.Define || len(b.nextRequest.Take) > 0 {
 		return // recovery is in progress, or another request must reach the source first

@@ -32,7 +32,7 @@ func (k *core) parentOf(d *queue.Definition) *node {
 	return nil
 }
 
-// root returns the topmost topic or template anchor that n moves with and that has the same
+// root returns the topmost topic or template that n moves between sites with and that has the same
 // replication role, or n itself.
 func (n *node) root(k *core) *node {
 	if parent := k.parentOf(n.q.Definition); parent != nil && parent.q.Definition.Role == n.q.Definition.Role {
@@ -59,8 +59,9 @@ func (n *node) children(k *core) (all []*node) {
 	return all
 }
 
-// family returns the node's descendants that have its role, and then the node. A topic thus comes
-// after its subscriptions.
+// family returns the nodes that are promoted or handed over to another site as a unit with n: its
+// subscriptions, or a template's queues and topics, that have its replication role, and then n. A
+// topic thus comes after its subscriptions.
 func (n *node) family(k *core) (all []*node) {
 	for _, c := range n.children(k) {
 		if c.q.Definition.Role == n.q.Definition.Role {
@@ -112,9 +113,9 @@ func (n *node) followParent(k *core) {
 	}
 }
 
-// isArriving reports whether n is a replica that becomes live without a further command: it or its
-// family has been promoted, or waits for a handover. The publishers of a wildcard's topics wait for
-// such a replica, and so do dead letters.
+// isArriving reports whether n is a replica that becomes live without a further command: it, or the
+// topic or template that it belongs to, has been promoted or waits for the other site to hand it
+// over. The publishers of a wildcard's topics wait for such a replica, and so do dead letters.
 func (n *node) isArriving(k *core) bool {
 	d := n.q.Definition
 	if d.Role != queue.Copy || n.q.Gone() || k.replicaState(n.q) == ReplicaStale {
@@ -137,8 +138,9 @@ func (n *node) blocksTemplate(k *core) bool {
 	return ok && !t.Unlisted && k.checkTemplateSite(t) == nil
 }
 
-// inherits reports whether a queue belongs to a topic or template that is live here because it was
-// promoted from a bridge.
+// inherits reports whether a queue belongs to a topic or template that the named bridge has
+// replicated from another site, and that has been promoted here. The queue's replica must then be
+// promoted too.
 func (k *core) inherits(bridge string, d *queue.Definition) bool {
 	parent := k.parentOf(d)
 	if parent == nil || parent.q.Definition.Role != queue.Live {
@@ -147,7 +149,8 @@ func (k *core) inherits(bridge string, d *queue.Definition) bool {
 	return parent.q.Definition.Feed.Bridge == bridge || k.inherits(bridge, parent.q.Definition)
 }
 
-// families implements [replica.Families] for one bridge.
+// families tells one bridge's replica.Follower which queues move between sites with a topic or
+// template, and whether that has been promoted here. It implements [replica.Families].
 type families struct {
 	k      *core
 	bridge string
@@ -167,9 +170,9 @@ func (f families) Yields(ours *queue.Queue, theirs queue.Seq, origin string) boo
 }
 
 // serveHandovers starts to hand queues over to their replicas, as the log's bridge has requested.
-// While a sync is still sending the contents of any queue in the requested families, all these
-// handovers wait and the queues serve their clients, so that they are not divided between the
-// sites. A queue whose replica is already promoted does not wait.
+// While a sync is still sending the contents of a requested queue, or of one that moves with it,
+// all these handovers wait and the queues serve their clients, so that they are not divided between
+// the sites. A queue whose replica is already promoted does not wait.
 func (g *replicationLog) serveHandovers(k *core) {
 	r := &g.handovers
 	if len(r.Take) == 0 {
@@ -259,9 +262,10 @@ func (x *replication) tryCompleteHandovers(k *core) {
 	x.handovers = nil
 }
 
-// completeHandover sends the outcomes that flow control has delayed, and proposes the role Former
-// for the queue. The same batch tells the replica which messages may have been delivered.
-// applyRoleChange then detaches the clients.
+// completeHandover finishes moving a live queue to its replica at another site. It sends the
+// outcomes that flow control has delayed, and proposes the role Former for the queue. The same
+// batch tells the replica which messages may have been delivered. applyRoleChange then detaches the
+// clients.
 func (n *node) completeHandover(k *core) {
 	n.sendWithheld(k)
 	n.handoverDeadline = 0

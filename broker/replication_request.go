@@ -16,8 +16,9 @@ import (
 // version 2 to any source.
 const requestVersion = 2
 
-// A bridgeRequest is a request from a bridge to its replicationSource. It is sent as JSON in the
-// body of a message.
+// A bridgeRequest is what a replicating site's bridge asks of the source site's replicationSource:
+// to send the definitions or contents of queues, or to hand queues over to their replicas. It is
+// sent as JSON in the body of a message.
 type bridgeRequest struct {
 	Hello  bool     `json:"hello,omitempty"`  // asks only for an outcome, which shows that the source is reachable
 	Define bool     `json:"define,omitempty"` // asks for the definitions of the queues

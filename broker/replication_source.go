@@ -61,8 +61,10 @@ type replicationLog struct {
 	scans      []syncScan
 	loading    bool        // payloads are being read for the queue that is being copied into the log
 	scanEvents []queue.Seq // events with copied queue contents that the bridge has not settled
-	lostScans  bool        // a restart has ended scans of which the bridge may not have heard, so its next request starts a sync
-	lingering  bool        // dispatch is delayed; see eventLinger
+	// lostScans means that a restart has interrupted the copying of queue contents into the log.
+	// The bridge may not know that, so its next request starts a sync.
+	lostScans bool
+	lingering bool // the log collects events before it sends more; see eventLinger
 
 	handovers bridgeRequest // requests to hand queues over to replicas, which wait until their contents are copied
 	requester string        // describes the peer that has requested the handovers, for the log
@@ -159,7 +161,8 @@ func eventMessage(e *replica.Event) []byte {
 	return b
 }
 
-// blocks reports whether the senders of a queue have to wait for a bridge that is too far behind.
+// blocks reports whether the senders of a replicated queue have to wait, because the other site is
+// too far behind and a replication log has reached its flow threshold.
 func (x *replication) blocks(n *node) bool {
 	if !x.covers(n.q) {
 		return false
@@ -271,7 +274,8 @@ func (g *replicationLog) announceQueues(k *core, contents bool) {
 	k.replication.writeEvents(k, k.replicationBatch())
 }
 
-// reportUnreplicated tells a log's bridge which of its replicas are no longer updated.
+// reportUnreplicated tells the other site which of the named replicas no longer get updates,
+// because their queues were deleted or are no longer replicated.
 func (g *replicationLog) reportUnreplicated(k *core, replicas []string) {
 	for _, name := range replicas {
 		if t := k.nodes[name]; name != "" && name[0] != 0 && (t == nil || t.q.Definition.Events == queue.NoEvents) {
@@ -281,7 +285,8 @@ func (g *replicationLog) reportUnreplicated(k *core, replicas []string) {
 	k.replication.writeEventsTo(k, k.replicationBatch(), []*node{g.n})
 }
 
-// A syncScan is the progress of copying one queue's contents into the log.
+// A syncScan is the progress of copying one queue's existing messages into a replication log, to
+// fill its replica at another site.
 type syncScan struct {
 	name   string
 	next   queue.Seq // the next message to copy
@@ -306,7 +311,8 @@ func (g *replicationLog) recordScans(k *core) {
 	}
 }
 
-// hasScans reports whether contents are yet to be written to the log.
+// hasScans reports whether the existing messages of some queue are yet to be copied into the
+// replication log for a sync.
 func (g *replicationLog) hasScans() bool { return g.n.q.Definition.Until != 0 }
 
 // advanceScans prevents a deadlock after a forced promotion: b may wait for this site's scans

@@ -25,16 +25,23 @@ type binding struct {
 	n          *node
 	consumes   bool
 	creates    bool // the binding's link created n, which is deleted when the binding ends
-	exclusive  bool // the consumer has owned message groups or has been the single active consumer
-	leaving    bool // the client has detached, so only links with Binding.Leaving are accepted
-	recovered  bool // the binding was restored from the ledger, and its router may still be reconnecting
-	// handedOver is the last message of n that was restored from the previous broker; 0 once the
-	// binding has a link.
+	// exclusive makes the queue wait for this consumer after its link is lost, even if it had no
+	// unsettled messages. It is set once the consumer owns message groups or is the single active
+	// consumer. giveUpWaiting may clear it.
+	exclusive bool
+	// leaving means that the client has detached, so only links that bring its last outcomes
+	// (Binding.Leaving) are accepted.
+	leaving bool
+	// recovered means that the binding was loaded from the store after a restart or failover, and
+	// its router may still be reconnecting.
+	recovered bool
+	// handedOver is the last of the in-memory messages of n that were restored from the previous
+	// leader or process; 0 once the binding has a link.
 	handedOver queue.Seq
 	entry      ledgerEntry
 
-	link    fencedLink    // the current broker link; nil while the binding is absent
-	account quota.Account // is charged for the binding while it has no link
+	link    fencedLink    // the router's current link to this broker; nil from its loss until it is replaced
+	account quota.Account // is charged for the memory of this state while the link is lost
 
 	// The following fields apply while the binding is in core.resume.waiting. The times are values
 	// of core.ticks, and 0 until the broker's own router has connected.
@@ -43,11 +50,12 @@ type binding struct {
 	keepUntil  int64
 }
 
-// A fencedLink is a broker link that can be detached when a newer link of the same binding replaces
-// it.
+// A fencedLink is a link that a router has attached for a client, and that can be detached when a
+// newer link for the same client link replaces it.
 type fencedLink interface{ fence(*core) }
 
-// A linkEnd says why a link has ended.
+// A linkEnd says whether a link was detached deliberately or was lost, which decides whether the
+// broker waits for its router to attach a replacement.
 type linkEnd uint8
 
 const (
@@ -57,7 +65,8 @@ const (
 	clientLost                   // a router on the path has already waited in vain for a replacement link
 )
 
-// endOf classifies a peer's detach by its error, which may be nil.
+// endOf tells from the error of a peer's detach, which may be nil, whether the link was detached
+// deliberately, or lost so that its router may replace it.
 func (c *conn) endOf(err *amqp.Error) linkEnd {
 	switch {
 	case !c.uplink || !queuelink.IsLoss(err):
@@ -70,7 +79,8 @@ func (c *conn) endOf(err *amqp.Error) linkEnd {
 
 func (e linkEnd) isLoss() bool { return e == pathLost || e == clientLost }
 
-// resumption is the part of core that lets routers resume their links.
+// resumption is the broker's state that lets a router replace a lost link without its client
+// noticing, and without lost or duplicated messages.
 type resumption struct {
 	bindings     map[string]*binding
 	waiting      map[*binding]struct{} // the bindings that have lost their link, or for which a queue holds back deliveries
@@ -115,12 +125,12 @@ func (l *outLink) fence(k *core) {
 	l.detachWithError(k, errReplaced)
 }
 
-// A bindingRequest is what the attach of a broker link says about its binding. The zero value is
-// for any other link.
+// A bindingRequest is what a router's attach says about the client link that it serves: its id (the
+// binding), and whether the link can be resumed after a loss. The zero value is for any other link.
 type bindingRequest struct {
 	queuelink.Binding
-	resumes bool     // the whole path can resume the link
-	absent  *binding // the binding whose earlier link has ended, or nil
+	resumes bool     // the attach asks for a link that can be resumed after a loss, and the broker supports that
+	absent  *binding // the state left by the same client link's earlier link to this broker, or nil
 }
 
 // requestedBinding reads which client link (binding) a router's attach serves, and ends the link
@@ -157,9 +167,9 @@ func (r *bindingRequest) keptNode() *node {
 	return nil
 }
 
-// bind makes l, which has attached to n, the current link of the requested binding, and returns
-// that binding. It resumes the absent binding or creates a new one. The result is nil if the attach
-// named no binding or n is nil.
+// bind records that l, which has attached to n, now serves the client link that the router has
+// named, and returns that client link's state (its binding). It reuses the state left by a lost
+// link, or creates it. The result is nil if the attach named no binding or n is nil.
 func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *binding {
 	if r.LinkID.Binding == "" || n == nil {
 		return nil
@@ -201,16 +211,17 @@ func (x *resumption) newBinding(id string, router routerProcess, n *node) *bindi
 	return b
 }
 
-// keepsNode reports whether the end of the binding's link could delete its node, so that the
-// binding must keep the node alive while it waits for a replacement link.
+// keepsNode reports whether the queue or topic could be deleted when this client's link ends,
+// because the link created it or because of its lifetime policy. It must then be kept while the
+// broker waits for a lost link to be replaced.
 func (b *binding) keepsNode() bool {
 	lifetime := b.n.q.Definition.Lifetime
 	return b.creates || (lifetime != queue.Manual && lifetime != queue.WithLink)
 }
 
-// linkEnded handles the end of the binding's link, and reports whether the binding stays to await a
-// new link, as it does after a loss. hasMessages means that the consumer had unsettled messages,
-// which it may claim again.
+// linkEnded handles the end of a router's link for a client, and reports whether the broker keeps
+// the binding so that the router can attach a replacement, as it does after a loss. hasMessages
+// means that the consumer had unsettled messages, which it may get back when it reattaches.
 func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool) (stays bool) {
 	b.link = nil
 	stays = k.resume.bindings[b.id] == b && (why == pathLost || (why == clientLost && b.keepsNode()))
@@ -228,14 +239,16 @@ func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool)
 	return stays
 }
 
-// isWorthAwaiting reports whether the node must wait for a consumer whose link is lost. A
-// non-durable subscription would otherwise no longer stop its publishers; see isAbandoned.
+// isWorthAwaiting reports whether the queue must pause its deliveries for a consumer whose link is
+// lost. It must if the consumer had unsettled messages, owned message groups or was the single
+// active consumer. A non-durable subscription always waits, because it would otherwise no longer
+// stop its publishers; see isAbandoned.
 func (b *binding) isWorthAwaiting(hasMessages bool) bool {
 	return b.consumes && (hasMessages || b.exclusive || (b.n.subscription != nil && b.n.isVolatile()))
 }
 
-// setAbsent records that the binding has lost its link and waits for a replacement, or undoes that.
-// While it waits, it counts in its node, is charged to its user and can time out.
+// setAbsent records that a router's link for a client is lost and may be replaced, or undoes that.
+// Meanwhile the binding counts as a link of its queue, is charged to its user and can time out.
 func (b *binding) setAbsent(k *core, absent bool) {
 	b.n.schedule(k)
 	if !absent {
@@ -277,9 +290,9 @@ func (b *binding) stopAwaiting(k *core) {
 	}
 }
 
-// giveUpWaiting stops holding back the queue for the binding, so that other consumers can take its
-// messages, its groups and its role as the active consumer. It also ends an absent binding that
-// does not keep its node alive.
+// giveUpWaiting stops pausing the queue for a consumer whose link was lost, so that other consumers
+// can take its messages, its groups and its role as the active consumer. If the consumer has not
+// reattached, it also ends the binding, unless that keeps the queue from being deleted.
 func (b *binding) giveUpWaiting(k *core) {
 	b.stopAwaiting(k)
 	switch {
@@ -298,7 +311,8 @@ func (b *binding) setExclusive(k *core, exclusive bool) {
 	}
 }
 
-// end forgets a binding whose lost link was not replaced, and deletes a node that it has created.
+// end forgets a client's link that has ended or was not replaced in time, stops waiting for it, and
+// deletes a temporary queue or topic that it has created.
 func (b *binding) end(k *core) {
 	b.stopAwaiting(k)
 	b.setAbsent(k, false)
@@ -383,8 +397,8 @@ func (x *resumption) expireBindings(k *core) {
 	}
 }
 
-// A returnBurst detects a router that is still busy reattaching its links, so that its other
-// bindings get more time. It counts reattached links until there is a pause of
+// A returnBurst detects a router that is still busy reattaching its links, so that the broker waits
+// longer for its other lost links. It counts reattached links until there is a pause of
 // timing.ConsumerGrace.
 type returnBurst struct {
 	links  int
@@ -399,5 +413,6 @@ func (x *resumption) noteReturn(k *core, r routerProcess) {
 	x.bursts[r] = returnBurst{x.bursts[r].links + 1, k.ticks + ticksIn(timing.ConsumerGrace)}
 }
 
-// isReturning reports whether a router is still attaching its many links again.
+// isReturning reports whether a router is still reattaching its links after an outage: it has
+// reattached at least largeBurst without a long pause. Its remaining links then get more time.
 func (x *resumption) isReturning(r routerProcess) bool { return x.bursts[r].links >= largeBurst }

@@ -17,10 +17,14 @@ import (
 // has already received. The broker assigns these messages to the consumer again without resending
 // their content.
 type consumerResumption struct {
-	binding  *binding // lets the client's link outlive this link; nil unless the attach names a binding
-	resumes  bool     // the link can be resumed, so each delivery tag contains a queuelink.Mark
-	leaving  bool     // the client has detached, and the link only brings its last outcomes
-	follows  []string // the bindings whose links must end before this link gets messages
+	// binding is the state that lets a router replace this link after a loss, without ending its
+	// client's link; nil unless the attach names a binding.
+	binding *binding
+	resumes bool // the link can be resumed after a loss, so each delivery tag identifies its message
+	leaving bool // the client has detached, and the link only brings its last outcomes
+	// follows holds the binding ids of earlier consumers at the same router, whose links must end
+	// before this link gets messages, so that it does not overtake those that they requeue.
+	follows  []string
 	inLedger bool
 
 	expectsClaims bool             // the link gets no messages until those that its client already has are reassigned
@@ -31,12 +35,14 @@ type consumerResumption struct {
 	// The router remembers each outcome until it is stored. The counts may wrap around.
 	outcomes, storedOutcomes uint32
 	claimedOutcomes          uint32 // the reassigned messages that the client has already accepted or rejected
-	confirming               bool   // a store batch will raise storedOutcomes
-	changedCopy              bool   // an unconfirmed outcome is for a transient message that writeBehind has stored
+	confirming               bool   // a pending commit will raise storedOutcomes
+	// changedCopy means that an outcome is for a transient message that was copied to disk in the
+	// background, so it counts as stored only after the next such write.
+	changedCopy bool
 }
 
-// A pendingConfirmation records how many of a consumer's outcomes are stored, by raising
-// l.storedOutcomes to outcomes once its batch is applied.
+// A pendingConfirmation marks a consumer's outcomes as stored once a batch is applied, by raising
+// l.storedOutcomes to outcomes. The consumer's router then need no longer keep them for resending.
 type pendingConfirmation struct {
 	l        *outLink
 	outcomes uint32
@@ -84,7 +90,8 @@ func (l *outLink) awaitsLedger(k *core) bool {
 	return seq > 0
 }
 
-// findForLeaving returns the queue or subscription of a consumer whose client has detached.
+// findForLeaving returns the existing queue or subscription of a consumer whose client has
+// detached, and whose router attaches only to bring its last outcomes. It never creates one.
 func (c *conn) findForLeaving(k *core, a *amqp.Attach, r *bindingRequest, name string) (*node, *amqp.Error) {
 	var n *node
 	if _, _, temporary := queuelink.ParseTemporaryName(name); temporary || k.isAdvertised(address.NameOf(name)) {
@@ -106,8 +113,8 @@ func errNothingLeft(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the link has nothing left at %q", name)}
 }
 
-// markTag returns the delivery tag of a message on a link that can be resumed. It is valid until
-// the next call.
+// markTag returns a delivery tag that identifies the message, so that after a lost link the router
+// can report which messages its client already has. It is valid until the next call.
 func (l *outLink) markTag(k *core, seq queue.Seq, m *queue.Message) []byte {
 	mark := queuelink.NewMark(uint64(seq), m.Arrived, m.Suspect)
 	if l.n.q.HasGroups() {
@@ -198,9 +205,9 @@ func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []b
 	l.settleUnaccepted(k, id, settled, amqp.StateAccepted)
 }
 
-// takeClaims applies the claims for message groups, which come first in claims, and saves the
-// claims for messages for answerClaim. A claim names a group or message that the consumer had on
-// its lost link.
+// takeClaims takes a router's list of the message groups and messages that a resuming consumer had
+// on its lost link. It gives the groups, which come first, back to the consumer at once, and saves
+// the messages for answerClaim.
 func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 	for range queue.MaxIdleGroups {
 		if len(claims) == 0 {
@@ -275,8 +282,8 @@ func (l *outLink) endClaims(k *core) {
 	}
 }
 
-// resumeBrowsing advances a router's browser past the messages that its earlier broker links have
-// already delivered (QUEUE 3.17).
+// resumeBrowsing advances a router's browser past the messages that its earlier, lost links to the
+// broker have already delivered (QUEUE 3.17).
 func (l *outLink) resumeBrowsing(k *core, a *amqp.Attach) {
 	places, stated := queuelink.ParsePlaces(a.Properties)
 	if !stated {

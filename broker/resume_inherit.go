@@ -11,7 +11,9 @@ import (
 // A leader that is deposed cannot store a handover. If its process leads the next epoch too, the
 // new broker takes the volatile nodes from the closed one instead (QUEUE 13.5).
 
-// A clusterStore is the store of one epoch of a cluster. cluster.Term documents the methods.
+// A clusterStore is the replicated store that a broker uses during one period (epoch) as its
+// cluster's leader. It also gives the cluster's time, and passes a closed broker to the next one in
+// the same process. cluster.Term documents the methods.
 type clusterStore interface {
 	TimeAt(now time.Time) time.Time
 	Epochs() (previous, current uint64)
@@ -24,7 +26,7 @@ type clusterStore interface {
 // broker to the next broker in the same process. It contains what a planned handover would have
 // stored.
 type inheritance struct {
-	entries  map[entryKind][][]byte     // ledger entries that supersede the stored ones
+	entries  map[entryKind][][]byte     // link-resumption state that supersedes the stored entries
 	messages map[string][]placedMessage // the in-memory messages, by the name of their node
 }
 
@@ -90,8 +92,8 @@ func (left *inheritance) entriesOf(kind entryKind) [][]byte {
 }
 
 // decide applies or abandons a pending batch of a closed broker, depending on whether the cluster
-// has committed it. A publish or a transaction thus has the same result in volatile and in durable
-// nodes.
+// has committed it. A publish or a transaction thus has the same result in durable queues and in
+// the in-memory ones that the next broker inherits.
 func (k *core) decide(b *batch, committed bool) {
 	if committed {
 		k.state.Apply(b.ops)
@@ -104,7 +106,8 @@ func (k *core) decide(b *batch, committed bool) {
 	}
 }
 
-// restore puts the messages into the nodes that were created again.
+// restore puts the previous broker's in-memory messages into the recreated temporary queues and
+// non-durable subscriptions. It adds those with possibly delivered messages to suspects.
 func (left *inheritance) restore(k *core, suspects map[queue.ID]bool) {
 	for name, messages := range left.messages {
 		for i := range messages {

@@ -17,12 +17,14 @@ func (n *node) isVolatile() bool {
 	return !d.Durable && (temporary || (n.subscription != nil && !d.Subscription.Durable))
 }
 
-// outlastsLeader reports whether the messages of n survive a planned change of leader.
+// outlastsLeader reports whether the messages of n survive a planned change of the cluster's
+// leader: n is durable, or is a temporary node or non-durable subscription, whose messages are
+// handed over.
 func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVolatile() }
 
-// awaitClaims holds back the deliveries of a newly promoted queue, so that the consumers from the
-// former site can reattach and claim their messages. They are unknown here, so one placeholder
-// binding represents them.
+// awaitClaims pauses the deliveries of a newly promoted replica, so that the consumers from the
+// former site can reattach and get back the messages that they had not settled. They are unknown
+// here, so one placeholder binding represents them.
 func (n *node) awaitClaims(k *core) {
 	if k.uplink != nil && n.q.Stats().Count > 0 && k.resume.promoted[n] == nil {
 		b := &binding{n: n}
@@ -73,7 +75,9 @@ func (n *node) hasConsumer() bool {
 	return false
 }
 
-// lineageNames returns the names that a replicated queue shares with its source and its replicas.
+// lineageNames returns ids, each made of a replication log's id and a queue id, that a replicated
+// queue shares with its source and its replicas. They let a link that resumes at another site
+// recognize it as the same queue.
 func (n *node) lineageNames(k *core) (names []string) {
 	d := n.q.Definition
 	if d.Feed.Origin != "" {

@@ -37,9 +37,11 @@ func (b *binding) appendEntry(content []byte) []byte {
 	return appendJSON(content, s)
 }
 
-// recoverLedger restores the sender records, forwarders, reaches, bindings and volatile nodes from
-// the ledger. suspects is the set of queues with messages that may have been delivered. left, if
-// not nil, is newer state from the previous broker in this process.
+// recoverLedger restores the stored state that links need to resume after a restart or failover:
+// which messages each sender has enqueued, the forwarding links, how far queues may have delivered,
+// the clients' links, and their temporary nodes and non-durable subscriptions. suspects is the set
+// of queues with messages that may have been delivered. left, if not nil, is newer state from the
+// previous broker in this process.
 func (k *core) recoverLedger(suspects map[queue.ID]bool, left *inheritance) error {
 	entries, err := k.ledger.read(k)
 	if err != nil {

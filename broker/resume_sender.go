@@ -11,16 +11,22 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A senderRecord prevents duplicates after a sender's broker link is lost (QUEUE 9.3). The router
-// numbers the link's messages, and the record lists the numbers of those that were enqueued. It
-// outlives the link, so that the router can ask in an inquiry which messages it must resend.
+// A senderRecord prevents duplicates after a router's link for a sending client is lost
+// (QUEUE 9.3). The router numbers the link's messages, and the record lists the numbers of those
+// that were enqueued. It outlives the link, so that the router can ask which messages it must
+// resend.
 type senderRecord struct {
 	id       queuelink.LinkID
 	link     *inLink // the sender's link; nil once the link has ended
 	enqueued queuelink.Numbers
 	stored   queuelink.Numbers // the numbers of the enqueued messages that survive a restart
-	applied  queuelink.Numbers // in a cluster, if volatile is set: the numbers whose batches are applied; see inherit
-	volatile bool              // the link leads to a topic or a volatile node, whose messages in memory survive a handover
+	// applied holds the numbers of the messages whose batches are applied, for a broker that
+	// inherits this one's in-memory messages; see inherit. It is kept only in a cluster, and if
+	// volatile is set.
+	applied queuelink.Numbers
+	// volatile means that the link leads to a topic or a temporary queue, whose in-memory messages
+	// survive a planned change of leader.
+	volatile bool
 	entry    ledgerEntry
 
 	durableQueue queue.ID // the link's queue if it is durable, so that writeBehind stores transient messages; or 0
@@ -55,8 +61,9 @@ func (l *inLink) startRecord(k *core, id queuelink.LinkID) {
 	}
 }
 
-// noteEnqueued adds the number of a message that is proposed in b to its link's senderRecord.
-// stored means that a queue writes the message to the store.
+// noteEnqueued records the router's number for a message that is proposed in b, so that the router
+// does not resend the message after a lost link. stored means that a queue writes the message to
+// the store.
 func (in *incomingMessage) noteEnqueued(k *core, b *batch, stored bool) {
 	r := in.l.record
 	if in.number == 0 || r == nil {
@@ -74,7 +81,8 @@ func (in *incomingMessage) noteEnqueued(k *core, b *batch, stored bool) {
 	}
 }
 
-// A numberedMessage is a number to add to senderRecord.applied once its batch is applied.
+// A numberedMessage is a router's number for a message in a pending batch. Once the batch is
+// applied, the number is added to senderRecord.applied, so that the message is not resent.
 type numberedMessage struct {
 	r      *senderRecord
 	number uint64
@@ -138,8 +146,8 @@ func (r *senderRecord) retain(k *core) {
 	}
 }
 
-// A senderList holds the records of ended links, oldest first. It may include records that forget
-// has already removed.
+// A senderList holds, for ended links of senders, the records of which messages they have enqueued,
+// oldest first. It may include records that forget has already removed.
 type senderList []*senderRecord
 
 // keepIn appends the record to list, where it expires after timing.SendMemory.
@@ -190,8 +198,9 @@ func (x *resumption) expireSenders(k *core) {
 	clear(x.parkedLosses)
 }
 
-// isWithdrawn reports whether a parked message must be dropped because its link was lost. An
-// inquiry may already have reported it as not enqueued, so its router will resend it.
+// isWithdrawn reports whether a message that waits to enter its queue must be dropped because its
+// link was lost. The broker may already have reported it as not enqueued, so its router will resend
+// it.
 func (in *incomingMessage) isWithdrawn() bool {
 	return in.number != 0 && in.l.detached && in.l.end != endedByRouter
 }

@@ -25,15 +25,17 @@ type routerAtNode struct {
 	n  *node
 }
 
-// routerConsumers are the bindings of the consumers that one router has at one node.
+// routerConsumers are the consumers that one router has at one queue, including those with lost
+// links. They are tracked so that those of an earlier process can be ended when the router has
+// restarted.
 type routerConsumers struct {
 	process  uint64 // the router's latest known process
 	bindings map[*binding]struct{}
 }
 
-// joinRouter adds a consumer's new binding to resumption.byRouter. If it is the first from a newer
-// process of its router, the links of the earlier processes are detached, and the queue stops
-// waiting for their absent bindings.
+// joinRouter adds a new consumer to the index of each router's consumers at a queue. If it is the
+// first from a newer process of its router, the links of the earlier processes are detached, and
+// the queue stops waiting for their lost links.
 func (b *binding) joinRouter(k *core) {
 	if !b.consumes {
 		return
@@ -72,9 +74,9 @@ func (b *binding) leaveRouter(k *core) {
 	}
 }
 
-// endFormerSubscriber frees the unshared durable subscription n for the broker link asker, if an
+// endFormerSubscriber frees the unshared durable subscription n for the attaching link asker, if an
 // earlier process of the same router still occupies it. That process may have a link over a path
-// that has not timed out yet, or an absent binding. n may be nil.
+// that has not timed out yet, or a lost link that the subscription still waits for. n may be nil.
 func (x *resumption) endFormerSubscriber(k *core, asker queuelink.Binding, n *node, topic string) {
 	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
 		return
@@ -108,8 +110,8 @@ func (x *resumption) markAsLeaving(asker queuelink.Binding) {
 	}
 }
 
-// awaitsPredecessor reports whether the link of a binding in l.follows is still attached to the
-// same queue. l must not overtake the messages that such a link will requeue.
+// awaitsPredecessor reports whether an earlier consumer that l replaces (one in l.follows) is still
+// attached to the same queue. l must not overtake the messages that such a link will requeue.
 func (l *outLink) awaitsPredecessor(k *core) bool {
 	l.follows = slices.DeleteFunc(l.follows, func(id string) bool {
 		b := k.resume.bindings[id]
