@@ -11,7 +11,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// A subscription is the extra state of a node whose queue is a subscription.
+// A subscription is the state that ties a subscription's queue to its topic: its selector, whether
+// it stops the publishers, and when it expires without a consumer.
 type subscription struct {
 	n            *node
 	topic        *topic
@@ -24,7 +25,7 @@ type subscription struct {
 	selectorText string
 	stopped      bool        // the subscription stops publishers, and is counted in audience.stopped
 	storing      bool        // the subscription's creation is not committed yet
-	short        bool        // the subscription is near a quota: the latest result of isShortOfMemory
+	short        bool        // the subscription is near a quota, so it pauses its publishers; see isShortOfMemory
 	hasMissed    bool        // mayMiss has logged a missed message during the consumer's current absence
 	idleSince    int64       // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has or expects one
 	keepUntil    int64       // core.elapsed before which it does not expire, because a client was told to try again
@@ -36,7 +37,7 @@ type subscription struct {
 	publishedBefore uint64 // the topic's count of published messages at createdAt
 
 	backlog        quota.Backlog
-	payer          string      // the user whose budget of selector steps the subscription uses
+	payer          string      // the user whose limit on selector evaluation per message applies to this subscription
 	missed         *amqp.Error // why it has missed a message, until a consumer is notified; it is not stored
 	nextMissReport int64       // core.elapsed from which a consumer is notified again
 }
@@ -59,8 +60,8 @@ func (s *subscription) stopExpiry() {
 }
 
 // service passes a subscription's flow state on to its topic, and starts or stops its expiry timer.
-// It deletes the subscription if it is an orphaned replica, or has had no consumer for the topic's
-// ExpirySeconds.
+// It deletes the subscription if it is the empty replica of a deleted one, or has had no consumer
+// for the topic's ExpirySeconds.
 func (s *subscription) service(k *core) {
 	n := s.n
 	if s.index < 0 {
@@ -146,11 +147,14 @@ func (s *subscription) isAbandoned() bool {
 	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && !n.q.Definition.Subscription.Durable
 }
 
-// blocksWhenFull reports whether a message may wait for space in the subscription.
+// blocksWhenFull reports whether publishers wait for space when the subscription is full. They do
+// not if its topic drops messages instead, or if it is non-durable and its lost consumer is no
+// longer awaited.
 func (s *subscription) blocksWhenFull() bool { return !s.audience.drops() && !s.isAbandoned() }
 
-// mayMiss reports whether a publish skips the full subscription instead of being refused. For an
-// abandoned subscription it logs a warning, once for each absence of the consumer.
+// mayMiss reports whether a publish skips the full subscription instead of being refused: its topic
+// drops messages, or it is non-durable and its lost consumer is no longer awaited. In the second
+// case it logs a warning, once for each absence of the consumer.
 func (s *subscription) mayMiss(k *core) bool {
 	if s.audience.drops() {
 		return true
@@ -163,13 +167,15 @@ func (s *subscription) mayMiss(k *core) bool {
 	return s.isAbandoned()
 }
 
-// isSkippedWhenFull reports whether s is a subscription of a topic that drops messages. s may be
-// nil.
+// isSkippedWhenFull reports whether publishes skip the subscription s when it is full, because its
+// topic has slowSubscriberPolicy drop. s may be nil.
 func (s *subscription) isSkippedWhenFull() bool {
 	return s != nil && s.topic.node != nil && s.topic.node.q.Definition.Topic.Drop
 }
 
-// mayPauseForMemory reports whether a memory limit of the subscription pauses its topic.
+// mayPauseForMemory reports whether the subscription pauses its topic's publishers when it is near
+// a quota. It must be live and charged to a user, and must not be one that misses messages when
+// full.
 func (s *subscription) mayPauseForMemory() bool {
 	t := s.topic.node
 	return s.n.onDemand != nil && t != nil && !t.q.Definition.Topic.Drop && s.n.role == queue.Live && !s.isAbandoned()
@@ -181,9 +187,9 @@ func (s *subscription) pausesForMemory() bool {
 	return s != nil && s.mayPauseForMemory() && (s.short || (s.topic.node.parked.awaitedSubscription() == s.n && !s.n.q.Stopped()))
 }
 
-// isShortOfMemory reports whether the subscription, with its usage increased by more, would use the
-// reserved part of a quota. It is false for an empty subscription, so consuming always ends the
-// shortage.
+// isShortOfMemory reports whether the subscription, with its usage increased by more, would be so
+// near a memory or disk quota that its publishers must pause; see [quota.Book.IsShort]. It is false
+// for an empty subscription, so consuming always ends the shortage.
 func (s *subscription) isShortOfMemory(k *core, more quota.Usage) bool {
 	if !s.mayPauseForMemory() || s.n.q.Resident() == 0 {
 		return false

@@ -41,17 +41,21 @@ const (
 
 // templateSet is a broker's templates.
 type templateSet struct {
-	queuelink.Templates[*Template] // the templates in force: the configured ones, and inherited ones for other prefixes
+	queuelink.Templates[*Template] // the active templates: the configured ones, and for other prefixes those replicated from another site
 
 	configured map[string]*Template // the templates of this broker's configuration, by the normal form of the prefix
 	// inherited holds the templates read from their replicated queues (anchors), by the normal form
 	// of the prefix.
 	inherited map[string]*Template
 
-	removed        map[bool]*queuelink.Templates[string] // the record names of removed templates; the key is true for topic templates
-	subscribed     map[string]bool                       // by the name of its record, whether a template's topics have had a subscription
-	volatile       map[string]bool                       // by prefix, whether a template may have created topics in memory
-	discardTargets map[string]bool                       // all dead-letter and expiry addresses; nil unless there are removed templates
+	// removed maps the prefixes of removed templates to the names of their stored records, which
+	// remain while their queues do. The key is true for topic templates.
+	removed map[bool]*queuelink.Templates[string]
+	// subscribed says whether a template's topics have had a subscription, by the name of the
+	// template's stored record.
+	subscribed     map[string]bool
+	volatile       map[string]bool // by prefix, whether a template may have created topics in memory
+	discardTargets map[string]bool // all dead-letter and expiry addresses; nil unless there are removed templates
 }
 
 func (x *templateSet) init() {
@@ -115,8 +119,8 @@ func (b *Broker) AddTemplate(t Template) {
 	k.templates.putInForce(k, t.key())
 }
 
-// putInForce activates the configured template for the prefix key or, failing that, the inherited
-// one. If there is neither, it removes the prefix.
+// putInForce activates the configured template for the prefix key or, failing that, the one
+// replicated from another site. If there is neither, it removes the prefix.
 func (x *templateSet) putInForce(k *core, key string) {
 	k.quotas.classifyLater()
 	k.topics.wildcards.forget()
@@ -169,8 +173,8 @@ func serviceAnchor(k *core, n *node) {
 // form of its prefix.
 func AnchorName(prefix string) string { return anchorPrefix + prefix }
 
-// IsTemplateAnchor reports whether a name that [Options.Moved] reports stands for a template.
-// [Broker.ReviewTemplates] must then be called.
+// IsTemplateAnchor reports whether a name passed to [Options.Moved] is that of the internal queue
+// which replicates a template between sites. [Broker.ReviewTemplates] must then be called.
 func IsTemplateAnchor(name string) bool { return strings.HasPrefix(name, anchorPrefix) }
 
 // ReviewTemplates brings the broker's internal queues for templates (records and anchors) up to
@@ -233,8 +237,8 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	return templates, byName
 }
 
-// noteVolatileTopics marks the templates that cover a topic in memory, which another template may
-// have created.
+// noteVolatileTopics marks the templates that cover a non-durable topic, which another template may
+// have created. Such a template counts as newly created after a restart; see templateSet.since.
 func (x *templateSet) noteVolatileTopics(k *core) {
 	for _, topic := range k.topics.byName {
 		if n := topic.node; n != nil && !n.q.Definition.Durable {
@@ -355,7 +359,8 @@ func (x *templateSet) findRemoved(k *core) {
 	}
 }
 
-// checkTemplateSite returns why a template creates no queue for a client here, or nil.
+// checkTemplateSite returns an error if a replicated template must not create queues for clients
+// here, because it is live at another site or is being handed over.
 func (k *core) checkTemplateSite(t *Template) *amqp.Error {
 	if n := k.anchorOf(t); n != nil && (n.q.Definition.Role != queue.Live || n.handoverDeadline != 0) {
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the template %q is live at another site", t.Prefix)}

@@ -18,23 +18,27 @@ import (
 // or a bridge creates queues in any order. A deleted node still points to its topic, whose field
 // node may have been replaced by then. Methods therefore take the caller's node as the parameter n.
 type topic struct {
-	name            string
-	node            *node // the topic's own node; nil = none
-	own             audience
-	onlyOwn         [1]*audience // contains &own, so that topic.audiences can return it without allocating
-	wildcards       []*audience
-	limiter         *audience     // the wildcard subscriptions that the publishers wait for, or nil; see awaitWildcard
-	place           *list.Element // the topic's element in limiter.wildcard.waiting
-	wokenBy         *audience     // the wildcard subscriptions that have woken the topic, until the topic has tried to publish
-	passes          []*audience   // wildcard subscriptions whose flow thresholds do not apply until the next publish
-	publishedBefore uint64        // the value of published when the node was last serviced
-	published       uint64        // the number of messages published
-	subscribed      bool          // the topic has had a subscription since the broker was opened
-	owesRefusals    bool          // waiting messages may have to be refused if the topic is full; see isKnownToBeFull
-	separated       bool          // the topic is a wildcard whose replication differs from its template's
-	hasJob          bool          // a background job is publishing the oldest waiting message
-	proposing       bool          // a message is neither parked nor in all its subscriptions yet; see proposeCopies
-	retryAt         int64         // the tick before which a message that waits for memory is not tried again
+	name      string
+	node      *node // the topic's own node; nil = none
+	own       audience
+	onlyOwn   [1]*audience // contains &own, so that topic.audiences can return it without allocating
+	wildcards []*audience
+	limiter   *audience     // the wildcard subscriptions that the publishers wait for, or nil; see awaitWildcard
+	place     *list.Element // the topic's position among those that wait for limiter, in limiter.wildcard.waiting
+	// wokenBy holds the wildcard subscriptions that have space again and have let this waiting
+	// topic retry, until the topic has tried to publish.
+	wokenBy *audience
+	// passes holds the wildcard subscriptions whose flow thresholds this topic may ignore until its
+	// next publish, because two busy wildcards may never have space at the same moment.
+	passes          []*audience
+	publishedBefore uint64 // the value of published at the last call of awaitWildcard, to detect a publish since
+	published       uint64 // the number of messages published
+	subscribed      bool   // the topic has had a subscription since the broker was opened
+	owesRefusals    bool   // waiting messages may have to be refused if the topic is full; see isKnownToBeFull
+	separated       bool   // the topic is a wildcard whose replication differs from its template's
+	hasJob          bool   // a background job is publishing the oldest waiting message
+	proposing       bool   // a background job has enqueued a message in only some of its subscriptions; see proposeCopies
+	retryAt         int64  // the tick before which a message that waits for memory is not tried again
 
 	nextMissLog, nextShortageLog int64 // core.elapsed from which a missed message, or a lack of memory, is logged again
 }
@@ -184,8 +188,8 @@ func (a *audience) remove(s *subscription) {
 	s.setStopped(false)
 }
 
-// indexSelector enters the subscription in its audience's index, with the selector that its
-// definition has now.
+// indexSelector parses the subscription's current selector, and enters it in the index by which a
+// publish finds the subscriptions that may match.
 func (s *subscription) indexSelector() {
 	d := &s.n.q.Definition.Subscription
 	if s.unindex != nil {
@@ -199,7 +203,8 @@ func (s *subscription) indexSelector() {
 	s.unindex = s.audience.index.Add(s.n, s.selector)
 }
 
-// drops reports whether a full subscription misses messages.
+// drops reports whether these subscriptions miss messages when they are full, instead of making
+// publishers wait (slowSubscriberPolicy drop).
 func (a *audience) drops() bool { return a.owner.node != nil && a.owner.node.q.Definition.Topic.Drop }
 
 // setStopped records whether the subscription stops publishers, and updates its audience's count of

@@ -31,9 +31,11 @@ type match struct {
 	matched    []*node
 	missed     []miss
 
-	copies   publication // builds each subscription's copy; set once the message is admitted
-	inJob    bool        // the search is complete, and the caller of topic.publish will call proposeCopies
-	admitted bool        // topic.publish has taken the message for the subscriptions in matched
+	copies publication // builds each subscription's copy; set once the message is admitted
+	// inJob means that a background job has completed the search, and will enqueue the copies
+	// itself (proposeCopies) once topic.publish has admitted the message.
+	inJob    bool
+	admitted bool // topic.publish has checked the limits, and accepted the message for those in matched
 }
 
 // A miss is a subscription that does not get a message because its selector has exceeded its step
@@ -44,7 +46,8 @@ type miss struct {
 }
 
 // isOffered reports whether the subscription may get a message from the given container, if its
-// selector agrees.
+// selector agrees: it is live, is not deleted, and its no-local filter does not exclude that
+// publisher.
 func (s *subscription) isOffered(publisher string) bool {
 	d := s.n.q.Definition // n.role lags behind a promotion
 	return d.Role == queue.Live && !s.n.q.Gone() && !(d.Subscription.NoLocal && d.Subscription.Client == publisher)
@@ -122,8 +125,8 @@ func (x *match) run(k *core, y yielder) (complete bool) {
 	return len(x.untested)+len(x.audiences) == 0
 }
 
-// readFor reads the message for the selectors of an audience, and finds the subscriptions that are
-// to be tested.
+// readFor parses the message for the selectors of a group of subscriptions, and sets x.untested to
+// those whose selectors may match it.
 func (x *match) readFor(k *core, a *audience) {
 	x.read = selector.Message{}
 	visits, _ := a.index.Read(&x.read, x.m.Payload, x.m.DeliveryCount, a.expiryOf(&x.m), math.MaxInt)
@@ -204,5 +207,6 @@ func (s *subscription) reportMiss(k *core) {
 	}
 }
 
-// chargeSelectorTo has the subscription's selector use the budget of its creator.
+// chargeSelectorTo makes the subscription's selector count against the evaluation steps that all of
+// a user's selectors may spend on one published message.
 func (s *subscription) chargeSelectorTo(user string) { s.payer = user }

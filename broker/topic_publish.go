@@ -127,8 +127,8 @@ func (s *subscription) proposeCopy(k *core, b *batch, message queue.Message) {
 }
 
 // proposeCopies enqueues the copies of a message that topic.publish has admitted for a background
-// job. It yields as commitLarge does: the store batch is not submitted until it contains all the
-// copies.
+// job. It releases the lock at intervals, as commitLarge does, but the store batch is not submitted
+// until it contains all the copies.
 func (t *topic) proposeCopies(k *core, y yielder, n *node, x *match, accept pendingAccept) {
 	t.proposing = true
 	defer func() { t.proposing = false }()
@@ -202,7 +202,9 @@ func (s *subscription) errNoResources(k *core, m *queue.Message, moves bool) *am
 	return s.n.admitMessage(k, m)
 }
 
-// A publication gives each subscription its copy of a published message.
+// A publication builds each subscription's copy of one published message. It applies the
+// subscription's TTL, adds the topic's name for wildcard subscriptions, and lets the copies share a
+// stored payload.
 type publication struct {
 	topic  *node
 	m      queue.Message

@@ -31,7 +31,8 @@ func (k *core) subscriptionQueueName(s *queue.Subscription, old *node) string {
 	return name
 }
 
-// topicClient identifies the client of a link.
+// topicClient returns the tenant, container id and subscription name of a link's client, which
+// identify its subscriptions. For a router's client, they come from the attach's properties.
 func (c *conn) topicClient(k *core, a *amqp.Attach) queuelink.TopicClient {
 	if _, forClient := c.brokerAddress(k, a); forClient {
 		return queuelink.ParseTopicClient(a.Properties)
@@ -81,8 +82,8 @@ func (s *subscription) durableSource(written string) *amqp.Source {
 
 // subscribe returns the subscription to the topic n that a receiver asks for, and creates it if
 // necessary. An existing subscription with the same name but other settings is deleted with its
-// messages and replaced, unless the request is refused. kept is the node that the link's binding
-// has kept alive, or nil.
+// messages and replaced, unless the request is refused. kept is the subscription that was retained
+// while the client's earlier link was lost, or nil.
 func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claimant, creator *quota.Account, kept *node) (*node, *amqp.Error) {
 	client := c.topicClient(k, a)
 	s := requestedSubscription(client, a.Source)
@@ -219,8 +220,8 @@ func (s *subscription) checkReplacement(asked *queue.Subscription) *amqp.Error {
 	return nil
 }
 
-// admitSuccessor returns why createOnDemand would refuse the queue d even after the subscription is
-// deleted, or nil.
+// admitSuccessor returns why the subscription d, which is to replace s, would be refused even with
+// the quota that deleting s frees, or nil. It is called first, so that s is not deleted in vain.
 func (s *subscription) admitSuccessor(k *core, d *queue.Definition, user string) *amqp.Error {
 	k.classifyQueues()
 	if own := s.n.onDemand; own != nil {
@@ -405,11 +406,12 @@ type claimant struct {
 	instance string        // distinguishes connections that have claimed the same client id; "" = no claim
 	since    int64         // when the client attached, in Unix nanoseconds; 0 = it takes nothing over
 	router   routerProcess // the run of the client's router; zero for a direct client
-	resumes  bool          // the link replaces a lost broker link of the same client link
+	resumes  bool          // a router is reattaching the client's link after losing its link to this broker
 }
 
-// claimantOf returns the client of the link el, which a attaches. A client that attaches without a
-// source only wants to unsubscribe, and takes no subscription over. Nor does the client of a link
+// claimantOf returns the user and attach time of the client that attaches el with a, which decide
+// whether it may take a durable subscription over from another link. A client that attaches without
+// a source only wants to unsubscribe, and takes no subscription over. Nor does the client of a link
 // route, whose user is unknown.
 func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 	who := claimant{user: c.userOf(k, a), instance: c.instance}
@@ -426,8 +428,8 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 	return who
 }
 
-// yieldsTo reports whether s is the subscription that a client asks for, and its only consumer is
-// an earlier link of the same client.
+// yieldsTo reports whether the client who may take over the unshared durable subscription s: it is
+// the one that the client asks for, and any consumer is an earlier link of the same user.
 func (s *subscription) yieldsTo(asked *queue.Subscription, who claimant) bool {
 	if !asked.Durable || asked.Shared || who.since == 0 || !s.isRequested(asked) || s.n.role != queue.Live {
 		return false
@@ -447,8 +449,9 @@ type contest struct {
 	since    int64 // core.elapsed at the first attempt
 }
 
-// awaitsContest reports whether a takeover of the subscription has to wait, because the client may
-// be a duplicate that is about to be closed.
+// awaitsContest reports whether a takeover of the subscription has to wait, because it comes from
+// another connection with the same client id, which may be a duplicate that is about to be closed.
+// The wait lasts timing.IDContest from that connection's first attempt.
 func (s *subscription) awaitsContest(k *core, who claimant) bool {
 	for l := range s.n.receivers {
 		if l.leaving || l.instance == "" || who.instance == "" || l.instance == who.instance {

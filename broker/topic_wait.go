@@ -10,7 +10,8 @@ import (
 // A message to a topic is parked while it waits for a background job to publish it, or for memory.
 // Like other parked messages, such messages are handled oldest first.
 
-// A pendingPublish is the progress of a parked message to a topic.
+// A pendingPublish is the state of a message that waits to be published to a topic, either for
+// space in a subscription or for a background job to do costly matching.
 type pendingPublish struct {
 	awaits *node  // the subscription that lacked memory or space at the latest attempt; nil = none
 	match  *match // the search for subscriptions; nil until a background job starts to publish the message
@@ -26,8 +27,8 @@ var (
 // again.
 func isWait(e *amqp.Error) bool { return e == errAwaitsTurn || e == errAwaitsMemory }
 
-// isPaused reports whether unpark must skip the topic's messages: a background job is publishing
-// one, or the oldest waits for memory and its retry is not due.
+// isPaused reports whether the topic's waiting messages must not be tried now: a background job is
+// publishing one, or the oldest waits for memory and its retry is not due.
 func (t *topic) isPaused(k *core, n *node) bool {
 	return t.hasJob || t.proposing || (n.parked.awaitedSubscription() != nil && k.ticks < t.retryAt)
 }
@@ -44,7 +45,7 @@ func (t *topic) awaitMemory(k *core, n *node, in *incomingMessage, s *node) *amq
 }
 
 // awaitTurn schedules a background job, for the sending user, that publishes the topic's oldest
-// parked message.
+// waiting message, which is too costly to publish on the connection's reader.
 func (t *topic) awaitTurn(k *core, n *node) {
 	if t.hasJob || k.turns.stopped {
 		return
@@ -58,8 +59,8 @@ func (t *topic) awaitTurn(k *core, n *node) {
 	})
 }
 
-// publishOldest publishes the topic's oldest parked message however costly that is, and yields the
-// lock at intervals. It reports whether the message is no longer parked.
+// publishOldest publishes the topic's oldest waiting message however costly that is, and yields the
+// lock at intervals. It reports whether the message no longer waits.
 func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 	p := &n.parked
 	t.awaitProposal(y)
@@ -91,7 +92,8 @@ func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 	return done
 }
 
-// awaitProposal yields until no other job proposes the copies of a message to the topic.
+// awaitProposal releases the lock repeatedly until no other background job is in the middle of
+// enqueuing a message in the topic's subscriptions.
 func (t *topic) awaitProposal(y yielder) {
 	for t.proposing {
 		y.unlocked(func() {})
@@ -104,7 +106,8 @@ func (t *topic) hasEarlierMessages(n *node) bool {
 	return t != nil && (len(n.parked.messages) > 0 || t.proposing)
 }
 
-// neverParks reports whether the topic n publishes every message at once.
+// neverParks reports whether no message to the topic n ever has to wait: the topic skips full
+// subscriptions, has few of them and no selectors, and matches no wildcard.
 func (t *topic) neverParks(k *core, n *node) bool {
 	return len(t.audiences(k, n)) == 1 && t.own.drops() && t.own.index.Selectors() == 0 && len(t.own.subscriptions) <= k.workQuantum
 }
@@ -117,9 +120,10 @@ func (t *topic) neverParks(k *core, n *node) bool {
 // wildcard wakes, but the other still stops, therefore gets a "pass": until the topic has
 // published, the flow threshold of the first wildcard does not apply to it.
 
-// awaitWildcard is called after each service of the topic n. It puts n in the line of the wildcard
-// audience that limits its publishers, so that n is serviced again when that audience has space. If
-// an audience has woken n, it wakes the next topic in that line.
+// awaitWildcard lets topics take turns at wildcard subscriptions that lack space. It is called
+// after each service of the topic n. It adds n to the FIFO list of the wildcard subscriptions that
+// limit its publishers, so that n is retried when they have space. If such subscriptions have just
+// woken n, it wakes the next topic in their list.
 func (t *topic) awaitWildcard(k *core, n *node) {
 	a, published := t.wokenBy, t.published != t.publishedBefore
 	if a != nil && t.hasJob && !published { // do not wake the next topic until the job has tried to publish
@@ -146,7 +150,7 @@ func (t *topic) awaitWildcard(k *core, n *node) {
 	}
 }
 
-// limitingWildcard returns the audience of wildcard subscriptions for which the publishers of the
+// limitingWildcard returns the group of wildcard subscriptions for which the publishers of the
 // topic n wait, or nil.
 func (t *topic) limitingWildcard(k *core, n *node) *audience {
 	if k.topics.wildcards.count == 0 || n.q.Gone() || !(n.flowStopped || n.atHardLimit || n.budget.Waits() || len(n.parked.messages) > 0) {
@@ -214,8 +218,8 @@ func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
 }
 
 // tightestAudience returns the group of subscriptions that limits the publishers of the topic n:
-// the one that a parked message waits for, one that stops them, or else the one with the least
-// space.
+// the one that its oldest unpublished message waits for, one that stops them, or else the one with
+// the least space.
 func (t *topic) tightestAudience(k *core, n *node) *audience {
 	if s := n.parked.awaitedSubscription(); s != nil {
 		return s.subscription.audience

@@ -17,24 +17,27 @@ import (
 // stored, listed, replicated and merged like any other. This file finds the wildcard subscriptions
 // that a topic's publishes go to (QUEUE 7.11).
 
-// A wildcardState is the extra state of an audience of wildcard subscriptions.
+// A wildcardState is the extra state of a group of subscriptions to one wildcard: which topic names
+// policy lets them match, and which topics wait for them to have space.
 type wildcardState struct {
-	within   string    // the prefix that policy requires of the names of matching topics
-	waiting  list.List // the nodes of the topics whose publishers wait, oldest first; see awaitWildcard
-	due      int       // how many topics in waiting have yet to be woken
-	unindex  func()
-	compared *topicsBeyond // the other brokers' topics that checkReach last compared it with; nil = none
+	within  string    // the prefix that policy requires of the names of matching topics
+	waiting list.List // the nodes of the topics whose publishers wait, oldest first; see awaitWildcard
+	due     int       // how many topics in waiting have yet to be woken
+	unindex func()
+	// compared holds the other brokers' topics that the wildcard was last checked against for
+	// missed messages; nil = none. See checkReach.
+	compared *topicsBeyond
 }
 
-// A wildcardIndex finds the audiences of wildcard subscriptions that match a topic's name, and
-// caches the results.
+// A wildcardIndex finds the groups of wildcard subscriptions that match a topic's name, and caches
+// the results.
 type wildcardIndex struct {
 	patterns wildcard.Index[*audience]
 	// heads indexes the subscriptions by the words before their first wildcard, for topics whose
 	// names are too long.
 	heads wildcard.Index[*audience]
 	count int
-	found map[*node]foundAudiences // caches the results of findAudiences, by the topic's node
+	found map[*node]foundAudiences // caches the groups of subscriptions that get each topic's messages
 	size  int                      // the total number of audiences in found
 
 	beyond      map[string]*topicsBeyond // the topics that other brokers serve under each template's prefix
@@ -78,7 +81,7 @@ func (x *wildcardIndex) audienceFor(t *topic, s *queue.Subscription) *audience {
 	return a
 }
 
-// dropIfEmpty removes an audience of wildcard subscriptions that has none left.
+// dropIfEmpty removes a group of wildcard subscriptions from the index if it has none left.
 func (x *wildcardIndex) dropIfEmpty(a *audience) {
 	if a.wildcard == nil || len(a.subscriptions) > 0 {
 		return
@@ -169,7 +172,8 @@ func (n *node) isWildcard(k *core, tenant string) bool {
 	return queuelink.IsWildcard(strings.TrimPrefix(n.q.Definition.Name, tenant)) && n.belongsToTemplate(k)
 }
 
-// grantFor returns what the policy of a link's client says about the wildcard name.
+// grantFor returns whether the policy of a link's client lets it subscribe to name as a wildcard
+// and, if so, how much of the name the matching topics must start with.
 func (c *conn) grantFor(k *core, a *amqp.Attach, name string) queuelink.Grant {
 	switch _, forClient := c.brokerAddress(k, a); {
 	case forClient && a.DesiredCapabilities.HasSymbol(queuelink.Resume): // an older relay passes on whatever a restricted edge router states
@@ -210,8 +214,8 @@ func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant
 	return k.requireFormat(4, "wildcard subscriptions")
 }
 
-// checkGrant returns why a client with a grant may not receive from the existing subscription, or
-// nil.
+// checkGrant returns an error if s is a wildcard subscription, and a client's policy (grant) allows
+// no wildcard or fewer topics than the policy under which s was created.
 func (s *subscription) checkGrant(grant queuelink.Grant) *amqp.Error {
 	own := &s.n.q.Definition.Subscription
 	if !own.Wildcard {
@@ -245,8 +249,8 @@ func (t *topic) mustWaitForWildcards(k *core, n *node) bool {
 	return k.topics.wildcards.count > most && n.countWildcards(k) > most
 }
 
-// countWildcards returns how many wildcards topic.audiences has to return or to test. Its own cost
-// does not depend on their number.
+// countWildcards returns how many wildcards a publish to the topic n has to visit or test, to
+// decide whether that needs a background job. Its own cost does not depend on their number.
 func (n *node) countWildcards(k *core) int {
 	x := &k.topics.wildcards
 	if f := x.found[n]; f.definition == n.q.Definition {
@@ -283,8 +287,8 @@ func (n *node) isKnownToBeFull(k *core) bool {
 }
 
 // refuseIfFull makes the check that isKnownToBeFull has put off. If the topic is full, it refuses
-// the parked messages that may not wait for space, which would otherwise stay behind the oldest
-// parked message. t may be nil.
+// the unpublished messages that may not wait for space, which would otherwise stay behind the
+// oldest one. t may be nil.
 func (t *topic) refuseIfFull(k *core, n *node) {
 	if t == nil || !t.owesRefusals {
 		return
@@ -295,9 +299,9 @@ func (t *topic) refuseIfFull(k *core, n *node) {
 	}
 }
 
-// postponeService has the topic n serviced by a job. Unlike a deferred node, a job delays only its
-// own user's work, and a broker that stops waits for it, so the topic's parked messages are not
-// lost.
+// postponeService leaves the flow control and waiting messages of the topic n (node.service) to a
+// background job, because it matches many wildcards. Unlike node.deferService, a job delays only
+// its own user's work, and a broker that stops waits for it, so the waiting messages are not lost.
 func (n *node) postponeService(k *core) {
 	if n.postponed {
 		return

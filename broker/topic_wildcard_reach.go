@@ -14,9 +14,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A wildcard subscription is guaranteed to exist only at the primary broker of its template, and
-// misses messages that are published at other brokers. This file refuses or reports the
-// subscriptions that would miss messages (QUEUE 7.11).
+// A wildcard subscription is guaranteed to exist only at the broker that gets the messages
+// published through its template, and misses messages that are published at other brokers. This
+// file refuses or reports the subscriptions that would miss messages (QUEUE 7.11).
 
 // A topicsBeyond lists the topics and templates under a template's prefix that other brokers serve.
 // It is a result of [Options.TopicsBeyond], prepared for comparison with many wildcards.
@@ -36,7 +36,7 @@ const maxKeysAtAttach = 1024
 // errBeyondReach returns an error if the new wildcard subscription s to the topic n matches topics
 // of other brokers, whose messages it would miss. isCopy means that the subscription already exists
 // at another broker. It is then reported but not refused, because a refusal would keep its consumer
-// from its messages, or leave publishers waiting for a merge.
+// from its messages, or leave publishers waiting for the subscription to be copied to this broker.
 func (t *topic) errBeyondReach(k *core, n *node, s *queue.Subscription, isCopy bool) *amqp.Error {
 	if !s.Wildcard || followsAnotherTemplate(k, n) {
 		return nil
@@ -61,8 +61,9 @@ func (t *topic) errBeyondReach(k *core, n *node, s *queue.Subscription, isCopy b
 	return e
 }
 
-// followsAnotherTemplate reports whether the wildcard topic n is listed by name and another
-// broker's template takes it over. That broker then checks whether the wildcard misses topics.
+// followsAnotherTemplate reports whether the wildcard topic n can no longer be reached through its
+// own template, and another broker's template takes it over. That broker then checks whether the
+// wildcard misses topics.
 func followsAnotherTemplate(k *core, n *node) bool {
 	return n.isListedByName(k) && !k.topics.bypassed[n]
 }
@@ -157,8 +158,9 @@ func (x *topicIndex) reportMissingTopics(k *core) {
 	})
 }
 
-// checkReach compares the audience's wildcard with the topics that other brokers have started to
-// serve since the last check. On a match, it logs the reason and has the consumers detached once.
+// checkReach checks whether these wildcard subscriptions match a topic that another broker has
+// started to serve since the last check, and so miss its messages. If so, it logs the reason and
+// has the consumers detached once.
 func (a *audience) checkReach(k *core, y yielder) {
 	n, w := a.owner.node, a.wildcard
 	if n == nil || n.q.Definition.Role != queue.Live || k.closed {
@@ -185,8 +187,9 @@ func (a *audience) checkReach(k *core, y yielder) {
 // A wildcard must move between sites with its template, or it misses the publishes at the other
 // site (QUEUE 7.11).
 
-// checkWildcardUpdate returns an error if the definition d would separate the wildcard n from its
-// template. It returns nil for any other node. t may be nil.
+// checkWildcardUpdate returns an error if the definition d would replicate the wildcard topic n
+// differently from its template (generateQueueEvents). It returns nil for any other node. t may be
+// nil.
 func (t *topic) checkWildcardUpdate(k *core, n *node, d *queue.Definition) error {
 	if t == nil || d.Events == n.q.Definition.Events || !n.isWildcard(k, "") {
 		return nil

@@ -93,8 +93,8 @@ func (k *core) unlockInTurn() {
 // It is half of what fills a journal.
 const maxStoredCopies = 1 << 13
 
-// awaitStore lets the store catch up with the jobs, for at most diskTimeout. Its backlog would
-// delay the commits of all users.
+// awaitStore makes a background job wait for the store, for at most diskTimeout, once the jobs have
+// enqueued maxStoredCopies messages. The store's backlog would delay the commits of all users.
 func (t *turns) awaitStore(k *core, y yielder) {
 	if t.stored < maxStoredCopies || t.stopped {
 		return
@@ -118,8 +118,9 @@ func awaitOrTimeOut(done <-chan struct{}) {
 	}
 }
 
-// deferSubscriptions leaves the servicing of the scheduled subscriptions to a background goroutine,
-// if more nodes are scheduled than one work quantum covers.
+// deferSubscriptions leaves dispatch and flow control for the changed subscriptions to a background
+// goroutine, if more queues have changed than one work quantum covers. A publish to many
+// subscriptions thus does not hold the lock for long.
 func (k *core) deferSubscriptions() {
 	if len(k.scheduledNodes) <= k.workQuantum {
 		return
@@ -144,8 +145,8 @@ func (b *Broker) awaitJobs() {
 	}
 }
 
-// stopJobs ends the jobs, after awaitJobs. Commits that are left roll back, and publishes stay
-// parked.
+// stopJobs waits for the background jobs (awaitJobs), and then makes the remaining ones end early.
+// Their transactions roll back, and their messages to topics stay unpublished.
 func (b *Broker) stopJobs() {
 	b.awaitJobs()
 	k := b.lock()
@@ -167,8 +168,8 @@ func (t *turns) resumeJobs(k *core) {
 	}
 }
 
-// logParkedLosses logs how many presettled messages are lost with a broker that has no connections
-// and no jobs left.
+// logParkedLosses logs how many presettled messages are lost at a stop because they were still
+// waiting to be enqueued. The broker must have no connections and no jobs left.
 func (b *Broker) logParkedLosses() {
 	k, lost := b.lock(), 0
 	defer k.unlock()

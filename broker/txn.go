@@ -19,8 +19,10 @@ type txn struct {
 	client *txnClient // the client, if a router declared it
 	payer  *quota.Account
 
-	failure       *amqp.Error // why the transaction is rollback-only; nil = it can commit
-	work          uint64      // the transfers and acknowledgements that have arrived; see queuelink.IsWork
+	failure *amqp.Error // why the transaction is rollback-only; nil = it can commit
+	// work counts the transfers and acknowledgements that have arrived, so that a router's commit
+	// can wait for those still in flight; see queuelink.IsWork.
+	work          uint64
 	pendingCommit *commitRequest
 	discharging   bool
 	interrupted   bool                     // an outage, and not the client, has ended the transaction
@@ -35,7 +37,8 @@ type txn struct {
 	size      int64                  // the transaction's memory in bytes, which is charged to payer
 }
 
-// A txnQueue sums up a transaction's work on one queue.
+// A txnQueue holds the number and size of the messages that a transaction sends to one queue, and
+// whether its work there is durable, so that the commit can check the limits and choose its batch.
 type txnQueue struct {
 	count, size int64 // number and bytes of the messages sent to the queue
 	longest     uint32

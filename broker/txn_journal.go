@@ -88,14 +88,16 @@ func (b *Broker) storeJournal() {
 	}
 }
 
-// position returns the journal's id and its next sequence number.
+// position returns the id and next sequence number of the journal of committed transactions. A
+// router states it when it asks about a lost commit, so that the broker can tell whether the
+// journal still covers that commit.
 func (j commitJournal) position() queuelink.Position {
 	q := j.n.q
 	return queuelink.NewPosition(q.Definition.Feed.Origin, uint64(q.Next()))
 }
 
-// addJournalEntry adds the journal entry of a router's transaction to the batch that commits it.
-// Other transactions get no entry.
+// addJournalEntry records the id of a router's transaction in the batch that commits it, so that
+// the router can ask for the result if the answer is lost. Other transactions get no entry.
 func (t *txn) addJournalEntry(k *core, b *batch) {
 	if t.client != nil {
 		k.journal().addEntry(k, b, payload.DuplicateID([]byte(t.id)))

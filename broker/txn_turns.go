@@ -40,7 +40,7 @@ func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
 }
 
 // needsTurns reports whether the commit must run as a background job: its publishes are costly, or
-// it must follow parked messages or another commit of the same client.
+// it must follow messages that wait to be published, or another commit of the same client.
 func (t *txn) needsTurns(k *core) bool {
 	if t.failure != nil {
 		return false
@@ -62,7 +62,8 @@ func (t *txn) needsTurns(k *core) bool {
 	return false
 }
 
-// followsJob reports whether another transaction of the same client is committed by a job.
+// followsJob reports whether a background job is committing another transaction of the same client,
+// which this commit must not overtake.
 func (t *txn) followsJob() bool {
 	if t.client != nil {
 		return slices.ContainsFunc(slices.Collect(maps.Values(t.client.txns)), func(o *txn) bool { return o.inTurns })
@@ -70,9 +71,9 @@ func (t *txn) followsJob() bool {
 	return t.l.declared > 1 && slices.ContainsFunc(slices.Collect(maps.Values(t.l.s.c.txns)), func(o *txn) bool { return o.inTurns && o.l == t.l })
 }
 
-// awaitEarlierMessages publishes the messages that are parked in the transaction's topics. It makes
-// the transaction fail if it would overtake a message from one of its own links that waits for
-// space.
+// awaitEarlierMessages publishes the messages that already wait at the transaction's topics, so
+// that its commit does not overtake them. It makes the transaction fail if it would overtake a
+// message from one of its own links that waits for space.
 func (t *txn) awaitEarlierMessages(k *core, y yielder) {
 	links := map[*inLink]bool{}
 	for _, p := range t.messages {

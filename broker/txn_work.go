@@ -63,7 +63,7 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 
 // sendInTxn adds a message for n to a transaction, and accepts it provisionally. If t has already
 // failed, the message is accepted but dropped. If own is set, it may keep and modify payload. The
-// caller must count the work in t and, if an error is returned, refuse the delivery and fail t.
+// caller must increment t.work and, if an error is returned, refuse the delivery and fail t.
 func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	k.quotas.AssignUser(t.payer, l.ownAccount.User())
 	n.budget.NoteSize(uint32(len(payload)))
