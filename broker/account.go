@@ -9,8 +9,9 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// A history records what happened to the messages offered to a node, where the queue's own counters
-// do not show it. It is used for diagnosis, and allocated on first use.
+// A history counts what happened to the messages sent to a queue or topic, where the queue's own
+// counters do not show it: refusals, rollbacks, and publishes that no subscription got. It is used
+// to diagnose problems, and allocated on first use.
 type history struct {
 	// sent counts the messages that senders have sent to the node. Each of them is waiting for
 	// space, is in an open transaction, or is in one of the next four counts.
@@ -66,7 +67,8 @@ func (n *node) countRefused(k *core, from *inLink, why *amqp.Error) {
 	h.refusal.why, h.refusal.sender, h.refusal.last = why.Description, from.describe(k), k.elapsed
 }
 
-// countMiss counts a published message that the subscription n does not get.
+// countMiss counts a published message that the subscription n wanted but did not get, as when it
+// was full.
 func (n *node) countMiss() {
 	n.q.CountRefusal()
 	n.history().missed++
@@ -85,7 +87,8 @@ func (s *txnQueue) countUncommitted(k *core, n *node, from *inLink) {
 	s.sender, s.since, h.open[s] = from, k.elapsed, struct{}{}
 }
 
-// countOutcome moves the transaction's uncommitted messages to their final count.
+// countOutcome counts the messages that the transaction has sent as admitted or rolled back, in the
+// diagnostic counters of their queues. They no longer count as uncommitted.
 func (t *txn) countOutcome(committed bool) {
 	for n, s := range t.queues {
 		switch {
@@ -101,7 +104,8 @@ func (t *txn) countOutcome(committed bool) {
 	}
 }
 
-// Account returns how many messages were offered to the list's first node, and what became of them.
+// Account returns how many messages were sent to the first queue or topic in the list, and what
+// became of them: how many are waiting, or were refused, delivered, expired and so on.
 func (l List) Account() problem.Account {
 	k := l.broker.lock()
 	defer k.unlock()

@@ -17,7 +17,8 @@ import (
 // waits in the prefetch buffer does not count (QUEUE 3.12). The ticker compares each consumer's
 // ackPosition with that of the previous check, which adds nothing to the cost of a delivery.
 
-// An ackClock measures for how long a consumer has made no progress.
+// An ackClock measures for how long a consumer has neither acknowledged its oldest message nor
+// committed, so that the queue's AckTimeout can detach it.
 type ackClock struct {
 	position      ackPosition
 	since, atTick int64  // core.elapsed and core.ticks when the consumer was first seen at position
@@ -59,8 +60,9 @@ func (n *node) timesAcks() bool {
 // those acknowledged in a transaction, and any deliveries of other links between them.
 const maxAckWalk = 1 << 18
 
-// checkAcks detaches the consumers that have exceeded the queue's AckTimeout. A waypoint's link is
-// exempt, because it serves many clients, which would not be notified of the detach.
+// checkAcks detaches the consumers that have exceeded the queue's AckTimeout. The router's own link
+// for message-routed traffic is exempt, because it serves many clients, which would not be notified
+// of the detach.
 func (n *node) checkAcks(k *core) {
 	limit, walked := int64(n.q.Definition.AckTimeout), 0
 	defer func() { k.work += walked / 16 }()
@@ -82,8 +84,9 @@ func (n *node) checkAcks(k *core) {
 	}
 }
 
-// ackPosition returns the consumer's ackPosition, a snapshot that changes when the consumer makes
-// progress. It may advance oldestUnsettled, and adds the deliveries that it visits to walked.
+// ackPosition returns a snapshot of the consumer's oldest unacknowledged delivery and its
+// transactional acknowledgements. If it stays the same for the AckTimeout, the consumer has timed
+// out. It may advance oldestUnsettled, and adds the deliveries that it visits to walked.
 func (l *outLink) ackPosition(walked *int) ackPosition {
 	if l.unsettled == 0 && l.acks.enlisted == 0 {
 		return ackPosition{}

@@ -10,12 +10,15 @@ import (
 )
 
 // A batch is a set of queue operations that take effect atomically, and the actions that follow
-// once they have.
+// once they have, such as sending outcomes to peers. It is applied either directly in memory, or
+// after the store has committed it.
 type batch struct {
-	ops       []queue.Op
-	withheld  map[messageKey]bool // the messages whose removal in ops reaches the store through writeBehind instead
-	copies    []queue.Op          // background writes of transient messages, which only the store gets, after ops
-	nodes     []*node             // the queues that ops affect; only set for a store batch
+	ops []queue.Op
+	// withheld holds the transient messages whose dequeue is left out of this batch's commit. A
+	// background write removes their on-disk copies later; see writeBehind.takeRemovals.
+	withheld  map[messageKey]bool
+	copies    []queue.Op // background writes of transient messages, which only the store gets, after ops
+	nodes     []*node    // the queues that ops affect; only set for a store batch
 	messages  []queue.Message
 	accepts   []pendingAccept
 	settles   []pendingSettle
@@ -122,7 +125,9 @@ func (k *core) batchFor(n *node, durable bool) *batch {
 	return k.storeBatch
 }
 
-// joinStoreBatch records that the current store batch affects n.
+// joinStoreBatch records that the batch being collected for the store affects the queue n. Later
+// operations on n then go through the store too, and so keep their order, until that batch is
+// finished.
 func (k *core) joinStoreBatch(n *node) {
 	if n.lastBatch != k.storeBatch {
 		n.lastBatch = k.storeBatch
@@ -202,7 +207,7 @@ func (k *core) batchForAll(nodes []*node, durable bool) *batch {
 }
 
 // replicationBatch returns the batch for replication changes that do not accompany a client's
-// operation.
+// operation: the one that the store will commit or, without a store, the one applied in memory.
 func (k *core) replicationBatch() *batch {
 	if k.store != nil {
 		return k.storeBatch
@@ -228,8 +233,8 @@ func (k *core) joinReplicationBatch(q *queue.Queue) {
 	n.schedule(k)
 }
 
-// redefine applies change to a copy of q's definition, and proposes the result in the replication
-// batch.
+// redefine changes the definition of q, by calling change on a copy and adding the result to the
+// pending batch, which stores it if the broker has a store.
 func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 	d, b := *q.Definition, k.replicationBatch()
 	change(&d)

@@ -30,7 +30,7 @@ type Broker struct {
 
 	commits        commitQueue
 	progress       progress
-	wakeDeferred   chan struct{}  // signals that core.deferredNodes is not empty
+	wakeDeferred   chan struct{}  // signals runDeferred that some queues have work left (core.deferredNodes)
 	wakeForwarders chan struct{}  // signals runForwarders to look up the forwarders' destinations
 	stop           chan struct{}  // closed by Close
 	running        sync.WaitGroup // the broker's own goroutines
@@ -144,7 +144,8 @@ func Unavailable(name string, why error, queues []queue.Definition) *Broker {
 	return b
 }
 
-// UnavailableQueues returns the queues that were passed to [Unavailable].
+// UnavailableQueues returns the definitions of the queues that a damaged store is known to contain,
+// as passed to [Unavailable]. It returns nil for any other broker.
 func (b *Broker) UnavailableQueues() []queue.Definition { return b.unavailableQueues }
 
 // Where returns an error that says where the queues are hosted, or nil if this broker hosts them.

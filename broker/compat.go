@@ -125,10 +125,10 @@ func (b *Broker) CheckSettings(d *queue.Definition) error {
 	return nil
 }
 
-// checkHandover drops the messages that a previous broker stored for the binding's in-memory node,
-// if lapsed is set. lapsed means that the client has since been served by a broker of release 0.2.0
-// or earlier, which does not update the handover record. The client may have processed the
-// messages, and no longer claims them.
+// checkHandover drops the messages of a temporary queue or non-durable subscription that were
+// restored from a previous leader or process, if lapsed is set. lapsed means that the client has
+// since been served by a broker of release 0.2.0 or earlier, which does not update the stored copy
+// of these messages. The client may have processed them, and no longer reports having them.
 func (b *binding) checkHandover(k *core, lapsed bool) {
 	dropped := 0
 	for seq := range b.n.q.Waiting(0) {

@@ -58,9 +58,11 @@ type conn struct {
 	lastWriteTick int64      // the tick of the last write
 	blockedLinks  []*outLink // links that wait for space in the output buffer
 
-	tenant    address.Space
-	limiter   *ratelimit.Limiter      // applies the user's rate limits; nil without policy
-	commits   *commitgate.Gate        // keeps commits behind their messages; nil before the first link to the coordinator
+	tenant  address.Space
+	limiter *ratelimit.Limiter // applies the user's rate limits; nil without policy
+	// commits delays a client's commit so that it does not overtake the transaction's messages; nil
+	// before the first link to the coordinator.
+	commits   *commitgate.Gate
 	followed  *departure.Transactions // tracks the client's transactions; nil before the first link to the coordinator
 	instance  string                  // a random id for a direct client's sole connection; see queuelink.Subscriber
 	delivered int64                   // core.elapsed+1 at the last delivery; 0 = none yet

@@ -25,8 +25,9 @@ func (frameHandler) Follow(*amqp.Session) {}
 func (e frameHandler) core() *core { return &e.b.core }
 
 // RemoteOpen clears the handshake deadline and answers the peer's open. It returns the guard's
-// refusal, or nil. An admitted connection is registered with its supervisor. The router's
-// connection becomes the broker's uplink, and the bridges are polled.
+// refusal, or nil. An admitted connection is registered with its supervisor. If the peer is the
+// hosting router, its connection becomes core.uplink, over which the replication bridges then try
+// to attach.
 func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if e.b.elsewhere != nil {
 		e.conn.close(e.core(), e.b.redirectError(o.Hostname.V))

@@ -41,7 +41,8 @@ type pool struct {
 	scout    *queue.Consumer // the member that has searched furthest through the queue; see [queue.Consumer.Follow]
 }
 
-// A seat is the scheduling state of an outLink in its queue's readyConsumers.
+// A seat is a consumer's scheduling state in its queue: its rank in the round-robin order, and
+// whether dispatch tries it, or it is idle among the consumers that can take the same messages.
 type seat struct {
 	place    *turnHeap // the heap that contains the link; nil unless the link is ready
 	position int       // the link's index in place
@@ -101,8 +102,8 @@ func (r *readyConsumers) wakeFirst(p *pool) {
 	}
 }
 
-// endTurn moves a link that is awake to the end of the round-robin order, and wakes the next
-// consumer of its pool.
+// endTurn moves a consumer that has just been served to the end of the round-robin order, and wakes
+// the next idle consumer that can take the same messages.
 func (r *readyConsumers) endTurn(l *outLink) {
 	r.lastTurn++
 	l.turn = r.lastTurn
@@ -118,8 +119,8 @@ func (r *readyConsumers) remove(l *outLink) {
 	}
 }
 
-// leavePool removes a link from its pool, and wakes the pool's next consumer to look for messages
-// in its place.
+// leavePool removes a link from its group of idle consumers that can take the same messages, and
+// wakes the group's next consumer to look for messages in its place.
 func (r *readyConsumers) leavePool(l *outLink) {
 	if p := l.pool; p != nil {
 		l.pool = nil
@@ -130,9 +131,10 @@ func (r *readyConsumers) leavePool(l *outLink) {
 	}
 }
 
-// rest moves an awake link that got no message to the waiting heap, or puts it to sleep in its
-// pool. exhausted means that the queue has no message for the link. Otherwise the link waits for an
-// event that the watcher does not see, such as a commit or the read of a payload.
+// rest makes a consumer that got no message idle. Either the next dispatch tries it again, or it
+// sleeps until it is woken, in the pool of the consumers that can take the same messages. exhausted
+// means that the queue has no message for the link. Otherwise the link waits for an event that the
+// watcher does not see, such as a commit or the read of a payload.
 func (r *readyConsumers) rest(l *outLink, exhausted bool) {
 	p := r.poolOf(l)
 	if l.pool != p {
@@ -158,8 +160,9 @@ func (r *readyConsumers) rest(l *outLink, exhausted bool) {
 	r.setWatched(l, selects || ownsGroups)
 }
 
-// poolOf returns the pool in which an idle link may sleep. It returns nil if dispatch must ask the
-// link itself, because another consumer's result would not apply to it.
+// poolOf returns the group of consumers that can take the same messages as the idle link l, so that
+// dispatch need try only one of them. It returns nil if dispatch must ask the link itself, because
+// another consumer's result would not apply to it.
 func (r *readyConsumers) poolOf(l *outLink) *pool {
 	c := &l.consumer
 	switch {
@@ -234,7 +237,8 @@ type watch struct {
 	selectors *selectorPools // the consumers grouped by selector; nil until a consumer has a selector
 }
 
-// selectorPools are the pools of the consumers with selectors.
+// selectorPools groups a queue's consumers by their selector, and indexes the selectors, so that a
+// new message wakes only the groups that may want it.
 type selectorPools struct {
 	byText   map[string]*selectorPool
 	index    selector.Index[*selectorPool]
@@ -243,7 +247,8 @@ type selectorPools struct {
 	seen     int              // messages examined since wakeLaggards was last called
 }
 
-// A selectorPool is the pool of the consumers that have one selector.
+// A selectorPool groups a queue's consumers that have the same selector, so that a new message is
+// tested once for all those that are idle.
 type selectorPool struct {
 	pool
 	selector *selector.Selector
@@ -257,9 +262,9 @@ type selectorPool struct {
 // consumers skip the messages that their selectors reject.
 const laggardInterval = 1024
 
-// wakeLaggards wakes the pools that may have to read unwanted messages in order to skip them. The
-// pools thus skip these messages while the payloads are still in memory, instead of reading them
-// from disk when a wanted message arrives.
+// wakeLaggards wakes one idle consumer for each selector that may have to read unwanted messages in
+// order to skip them. The consumers thus skip these messages while the payloads are still in
+// memory, instead of reading them from disk when a wanted message arrives.
 func (r *readyConsumers) wakeLaggards() {
 	for _, p := range r.selectors.byText {
 		if p.declined || !p.hasMasks {
@@ -269,7 +274,8 @@ func (r *readyConsumers) wakeLaggards() {
 	}
 }
 
-// join adds a consumer's filter to the pool of its selector.
+// join adds a consumer's filter to the group of the queue's consumers with the same selector, and
+// creates that group if it is the first.
 func (w *watch) join(f *filter, hasMasks bool) {
 	if w.selectors == nil {
 		w.selectors = &selectorPools{byText: map[string]*selectorPool{}}
@@ -366,7 +372,8 @@ func (r *readyConsumers) watchNext(k *core, n *node) (more bool) {
 // steps.
 const stepsPerCandidate = 8
 
-// testCandidates wakes the pools whose selectors match the watcher's latest message, or need too
+// testCandidates tests the queue's next new message against the selectors that may match it, for
+// about one work quantum. It wakes an idle consumer of each selector that matches, or needs too
 // long to tell.
 func (r *readyConsumers) testCandidates(k *core) {
 	x, spent := r.selectors, 0

@@ -17,18 +17,20 @@ type core struct {
 	storeErr error // the store's first error; once it is set, durable queues are unusable
 	diskFull bool  // senders to durable queues get no credit until the disk has space
 	closed   bool
-	stopping bool // FlushParked has been called to prepare a stop
+	stopping bool // the broker is preparing to stop; see FlushParked
 
 	cluster   clusterStore   // store, if the broker is a cluster member; otherwise nil
 	undecided []commitResult // batches that the cluster's store has reported as failed, but may still commit
 
-	withholding map[*node]struct{} // the nodes that delay accepts for flow control, in node.withheld
+	// withholding holds the queues and topics that delay the outcome accepted, in node.withheld, to
+	// slow down senders that credit cannot stop.
+	withholding map[*node]struct{}
 
-	hasConfiguration bool // MarkConfigured has been called; see Options.AwaitsConfiguration
+	hasConfiguration bool // the configured templates and queues exist; see Options.AwaitsConfiguration
 
 	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted
 	records         map[string]*node // the internal queues that store the broker's own records, by name; see isRecord
-	appliedInMemory string           // the record of the applied configuration sections, if the broker has no store
+	appliedInMemory string           // which configuration sections were applied, if the broker has no store
 	uplink          *conn            // the connection to the hosting router; nil = none
 	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
 	index           nodeIndex
@@ -90,7 +92,8 @@ func (b *Broker) lock() *core {
 	return &b.core
 }
 
-// runDeferred services the deferred nodes until the broker closes.
+// runDeferred continues the work that queues have put off so that other goroutines could take the
+// lock, such as dispatching a long backlog. It runs until the broker closes.
 func (b *Broker) runDeferred() {
 	for {
 		select {
@@ -150,8 +153,9 @@ func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
 	return outputs
 }
 
-// serviceScheduled submits the collected batches and services the scheduled nodes, until neither is
-// left.
+// serviceScheduled submits the collected queue operations, and runs flow control and dispatch
+// (node.service) for the queues that have changed. Each can cause more of the other, so it repeats
+// until neither is left.
 func (k *core) serviceScheduled() {
 	for k.submitBatches() || len(k.scheduledNodes) > 0 {
 		busy := k.scheduledNodes

@@ -23,13 +23,15 @@ type discardState struct {
 	reading       bool               // the queue is in discardReads.waiting, or one of its reads is in flight
 }
 
-// A discardedMessage has yet to move to another queue.
+// A discardedMessage is an expired or dead-lettered message that has yet to move to its expiry or
+// dead-letter address.
 type discardedMessage struct {
 	seq   queue.Seq
 	cause *cause
 }
 
-// discardTotals is the part of core that bounds the discarding of all queues.
+// discardTotals is the broker-wide state that limits the memory and the log lines caused by moving
+// expired and dead-lettered messages.
 type discardTotals struct {
 	reads            discardReads
 	heldDescriptions int   // bytes of error descriptions in all dead letters that wait for their destination
@@ -51,13 +53,14 @@ const (
 	readOverhead, readMessageOverhead = 32 << 10, 512
 )
 
-// backlogged reports whether expiry has to wait for the store.
+// backlogged reports whether the queue must pause expiring messages, because too many earlier
+// discards are still being committed, read from the store or published to a topic.
 func (d *discardState) backlogged(k *core) bool {
 	return d.expiring >= maxExpiring || len(d.unread)+int(d.publishing) >= k.chunkMessages()
 }
 
-// MarkConfigured reports that the broker has its templates and queues; see
-// [Options.AwaitsConfiguration].
+// MarkConfigured tells the broker that its configured templates and queues now exist, so that it
+// may move expired messages to them; see [Options.AwaitsConfiguration].
 func (b *Broker) MarkConfigured() {
 	k := b.lock()
 	defer k.unlock()
@@ -103,8 +106,9 @@ func (d *discardState) expireLater(k *core, n *node) {
 	}
 }
 
-// startReads adds the queue to the waiting list if it has unread messages. It then starts reads for
-// the waiting queues, oldest first, up to maxDiscardReads.
+// startReads starts to load the on-disk payloads that expired and dead-lettered messages need in
+// order to move. It adds n to the waiting queues if it has such messages, and serves those queues
+// oldest first, up to maxDiscardReads bytes at once.
 func (d *discardState) startReads(k *core, n *node) {
 	all := &k.discards.reads
 	if len(d.unread) > 0 && !d.reading {

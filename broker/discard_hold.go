@@ -21,7 +21,8 @@ type heldMessages struct {
 	prunedAt int64 // core.ticks when the lines were last cleared of messages that have left the queue
 }
 
-// A heldLine has the acquired messages that wait for one address, oldest first.
+// A heldLine is a queue's FIFO list of the expired or dead-lettered messages that wait because
+// their expiry or dead-letter address cannot take them yet. The messages stay acquired.
 type heldLine struct {
 	obstacle // why the latest attempt to move a message failed
 	messages []discardedMessage
@@ -40,9 +41,9 @@ type obstacle struct {
 
 type backlog struct{ count, size int64 }
 
-// untilLive returns an obstacle that lasts while awaited is a replica or a queue that was handed
-// over to another site. It lasts even if the replica becomes stale, because an operator can still
-// promote it.
+// untilLive returns the reason for a dead letter to wait while awaited, a queue or topic that it
+// needs, is a replica or was handed over to another site. The wait lasts even if the replica
+// becomes stale, because an operator can still promote it.
 func untilLive(to string, awaited *node) obstacle {
 	why := fmt.Sprintf("%q is not live at this site until it is promoted", awaited.q.Definition.Name)
 	return obstacle{to: to, why: why, blocks: func(*core, queue.Message, backlog) bool {
@@ -64,9 +65,9 @@ func untilWithinQuota(n *node, to string, target *node, why *amqp.Error) obstacl
 	}}
 }
 
-// untilSpace returns an obstacle that lasts while target is too full for a dead letter of n. letter
-// was made from a message of plainSize bytes, and later dead letters are assumed to grow by the
-// same amount.
+// untilSpace returns the reason for a dead letter of n to wait while the queue target is too full
+// for it. letter was made from a message of plainSize bytes, and later dead letters are assumed to
+// grow by the same amount.
 func untilSpace(n *node, to string, target *node, letter *queue.Message, plainSize uint32) obstacle {
 	growth, why := max(letter.Size, plainSize)-plainSize, errFull(target, target.q.FitsValue(letter))
 	return obstacle{to: to, why: why.Description, full: target, blocks: func(_ *core, m queue.Message, ahead backlog) bool {
@@ -126,8 +127,8 @@ func waitsFor(k *core, n, destination *node) bool {
 }
 
 // awaitedDestination returns the node whose promotion the dead letters of n must wait for, or nil.
-// That is the node called name or, if there is none, the anchor of the template that would create
-// it. Without the wait, both sites might create the queue, which stops their bridges.
+// That is the node called name or, if there is none, the queue that replicates the template that
+// would create it. Without the wait, both sites might create the queue, which stops their bridges.
 func awaitedDestination(k *core, n *node, name address.Name) *node {
 	destination := k.lookup(name)
 	if destination == nil {
@@ -192,9 +193,9 @@ const maxHeldDescriptions = 4 << 20
 
 var errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for its destination"}
 
-// holdOrKeep makes a dead letter wait for its destination, unless c.neverWaits is set and no
-// handover to another site is in progress. In that case c.ifRefused makes the message available to
-// consumers again.
+// holdOrKeep handles a dead letter whose destination cannot take it yet. The message waits, unless
+// c.neverWaits is set and no handover to another site is in progress. In that case c.ifRefused
+// makes the message available to consumers again.
 func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
 	if c.neverWaits && n.handoverDeadline == 0 {
 		c.ifRefused(k, c, &amqp.Error{Description: o.why})
@@ -203,8 +204,9 @@ func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o o
 	d.hold(k, n, seq, c, o)
 }
 
-// hold sets an acquired message aside until the obstacle o is gone and retryHeld moves the message.
-// During the handover of n to another site, it releases the message instead.
+// hold keeps an expired or dead-lettered message in its queue, hidden from consumers, because its
+// destination cannot take it yet for the reason o. retryHeld moves it later. During the handover of
+// n to another site, it releases the message instead.
 func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
 	k.work++
 	if n.handoverDeadline != 0 {

@@ -22,7 +22,9 @@ const (
 	DeadLetterAttempts    = payload.DeadLetterAttempts    // deliveries that failed or were rejected
 )
 
-// A cause is why a message is discarded.
+// A cause is why a message is discarded: it has expired, was rejected, or has reached its delivery
+// limit. It supplies the dead letter's annotations, and says what happens if the dead-letter
+// address refuses the message.
 type cause struct {
 	reason      queue.Reason
 	name        string // the value of the annotation DeadLetterReason
@@ -77,7 +79,8 @@ func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cau
 	}
 }
 
-// markDeadLetter turns a message of n into its dead letter.
+// markDeadLetter annotates m as a dead letter: with the queue n as its origin, the reason, the time
+// and the number of delivery attempts.
 func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	attempts := int64(m.DeliveryCount)
 	if c.reason == queue.DeadLettered {

@@ -11,12 +11,14 @@ import (
 
 // A delivery is a message that was sent to a consumer and has no final outcome yet.
 type delivery struct {
-	l                *outLink // the consumer's link; nil = none
-	seq              queue.Seq
-	durable          bool
-	stage            clientrule.Stage // how far the consumer got: Held, unless its outcome was in a rolled-back transaction
-	repeatedReleases uint16           // not 0 if its outcome is a repeated release; see failsByRelease
-	txn              *txn             // the transaction that its outcome belongs to, and that has it in acks; nil = none
+	l       *outLink // the consumer's link; nil = none
+	seq     queue.Seq
+	durable bool
+	// stage says how far the consumer got with the message, which decides whether a return counts
+	// as a failed attempt. It is Held, unless its outcome was in a rolled-back transaction.
+	stage            clientrule.Stage
+	repeatedReleases uint16 // not 0 if its outcome is a repeated release; see failsByRelease
+	txn              *txn   // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 
 // Disposition applies a consumer's outcomes to its messages, or adds them to their transaction. On
@@ -109,7 +111,8 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 
 // loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message.
 // The move is then part of the batch that the consumer's settlement waits for. It reads only if it
-// may release the lock meanwhile, and no dead letter waits for a job.
+// may release the lock meanwhile, and no background job is publishing one of the queue's dead
+// letters to a topic.
 func (d *delivery) loadForDeadLetter(k *core, y yielder, outcome amqp.Raw) {
 	n := d.l.n
 	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || y == neverYield || n.discards.publishing > 0 {

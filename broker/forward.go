@@ -245,9 +245,10 @@ func (f *forwarder) question() queuelink.Destination {
 	return queuelink.Destination{Name: address.Plain(f.to), Last: f.last.Host}
 }
 
-// connect attaches the forwarder's next link to the destination d, or records why it cannot.
-// Messages in doubt are resolved first. The forwarder keeps using the same shard of its target as
-// long as that shard accepts messages.
+// connect attaches the next link for forwarding a queue's messages to the destination d, or records
+// why it cannot. If it is unknown which messages of the last link have arrived, it finds that out
+// first. The forwarder keeps using the same shard of its target as long as that shard accepts
+// messages.
 func (f *forwarder) connect(k *core, d *queuelink.Destination) {
 	switch inDoubt := f.last.InDoubt; {
 	case inDoubt && d.Name != address.Plain(f.to) && (d.Witness == "" || f.pause.length > 0): // a former target is asked at most once
@@ -273,8 +274,9 @@ func (f *forwarder) noteWait(k *core, why string) {
 	f.why = why
 }
 
-// inDoubt yields the waiting messages that the last link may have carried and whose sequence
-// numbers are in set. A nil set selects all messages that the link may have carried.
+// inDoubt yields the queued messages that the last forwarding link may already have delivered to
+// the target, and whose sequence numbers are in set. A nil set selects all messages that the link
+// may have carried.
 func (f *forwarder) inDoubt(set *queuelink.Numbers) iter.Seq2[queue.Seq, queue.Message] {
 	ranges := func(yield func(first, last uint64) bool) { yield(1, math.MaxUint64) }
 	if set != nil {
@@ -380,7 +382,8 @@ func (f *forwarder) reject(k *core, d delivery, why *amqp.Error) {
 	d.discard(k, &c)
 }
 
-// keep returns a rejected message to the queue, for a later attempt.
+// keep returns to the queue a message that the forwardTo target has rejected and that no
+// dead-letter address takes. Forwarding skips it until a backoff has passed.
 func (f *forwarder) keep(k *core, seq queue.Seq, why string) {
 	d := f.n.q.Definition
 	if f.rejectedPause.until <= k.elapsed {
@@ -395,9 +398,9 @@ func (f *forwarder) keep(k *core, seq queue.Seq, why string) {
 	f.n.schedule(k)
 }
 
-// reviewRejected removes from f.rejected the messages that have left the queue. Once the backoff
-// has passed or the dead-letter address has changed, it clears the set, so that the messages are
-// forwarded again.
+// reviewRejected maintains the set of messages that the forwardTo target has rejected, and that
+// forwarding skips. It removes those that have left the queue. Once the backoff has passed or the
+// dead-letter address has changed, it clears the set, so that the messages are forwarded again.
 func (f *forwarder) reviewRejected(k *core) {
 	switch {
 	case len(f.rejected) == 0:

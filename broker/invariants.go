@@ -11,9 +11,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Each file NAME_host.go connects the broker to a deciding package. That package's tests play the
-// host, and so cannot notice a call that the broker omits. These are the contracts that the hosts
-// must keep.
+// Each file NAME_host.go connects the broker to a package that only makes decisions. That package's
+// tests replace the broker by a fake, and so cannot notice a call that the broker omits. These are
+// the contracts that the files must keep.
 //
 //   - quota_host.go: the usage of each user, tenant and template, and the total, equal the sums
 //     over the queues, links, transactions and records. See checkTotals.
@@ -55,7 +55,8 @@ func (b *Broker) CheckInvariants() error {
 	return errors.Join(a.broken...)
 }
 
-// checkProposals finds an operation that has changed its queue, and has not reached a batch.
+// checkProposals checks that no queue waits for an operation that was proposed to it but never
+// added to a batch, and so would never be applied.
 func (a *audit) checkProposals() {
 	for _, q := range a.k.state.All() {
 		if n := a.k.registryOf(q)[q.Definition.Name]; n != nil && n.pendingBatches == 0 && a.k.storeErr == nil && !a.k.closed {

@@ -42,7 +42,9 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return e.chargeLinks()
 }
 
-// checkAndAnswer answers a peer's attach as its guard decides.
+// checkAndAnswer checks a peer's attach against the connection's policy, if it has one, and then
+// attaches or refuses the link. It first supplies the source for a receiver that resumes a durable
+// subscription without one.
 func (s *session) checkAndAnswer(k *core, el *amqp.Link, a *amqp.Attach) {
 	a = s.c.resumeSubscription(k, el, a)
 	var denial *amqp.Error
@@ -105,7 +107,8 @@ func (s *session) answerAttach(k *core, el *amqp.Link, a *amqp.Attach, denial *a
 	}
 }
 
-// notifyGuardDetach reports the end of a link to the connection's guard.
+// notifyGuardDetach reports the end of a link to the connection's policy enforcer, if it has one,
+// which counts the peer's links.
 func (c *conn) notifyGuardDetach(peerRole amqp.Role) {
 	if c.guard != nil {
 		c.guard.Detach(peerRole)

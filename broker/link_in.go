@@ -19,7 +19,7 @@ type inLink struct {
 	s            *session
 	e            *amqp.Link
 	n            *node        // the target queue or topic; nil for an anonymous link and for a coordinator link
-	control      bool         // a link to the coordinator, or a router's control link
+	control      bool         // a link to the coordinator, or one on which a router commits a client's transactions
 	sender       queue.Sender // the link's credit, within the budget that the budget method returns
 	detached     bool
 	createdQueue bool // the link created its dynamic queue
@@ -37,23 +37,25 @@ type inLink struct {
 	ownAccount     quota.Account // the account of the link's user; see payer for what is charged to it
 	linkAccount    quota.Account // is charged for the memory of the link itself; see chargeLink
 	container      string        // the client's container id, for the no-local filter of subscriptions
-	logPeer        *logPeer      // the peer's identity; nil unless the link leads to a replicationSource
+	logPeer        *logPeer      // the peer's identity, for access checks; nil unless the link leads to a replicationSource
 
 	anonymous  bool // its target has no address
 	rejections queuelink.Rejections
 	tag        []byte // the tag of an anonymous link's latest delivery
 
-	// binding is the state that lets the client's link outlive this link; nil unless the attach
-	// names a binding.
-	binding  *binding
-	record   *senderRecord  // which messages were enqueued; nil unless its router numbers the messages
-	claimant string         // the binding id of the resuming consumer whose already received messages this link reports
+	// binding is the state that lets a router replace this link after a loss, without ending its
+	// client's link; nil unless the attach names a binding.
+	binding *binding
+	record  *senderRecord // which messages were enqueued; nil unless its router numbers the messages
+	// claimant is set if the link carries no client messages, but a router's list of the messages
+	// that a resuming consumer has already received. It is that consumer's binding id.
+	claimant string
 	forward  *forwardSource // detects gaps and loops; nil unless its sender is a queue with forwardTo
 	end      linkEnd
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
-	origin queuelink.Client // the client behind a broker link or a link route, as far as its router has stated it
+	origin queuelink.Client // the client for which a router has attached the link, as far as the router has stated it
 
 	withheld []pendingAccept // accepts delayed by flow control until the link's credit is revoked
 
@@ -69,7 +71,9 @@ type inLink struct {
 	inCredit bool // the delivery is covered by the link's credit
 }
 
-// payer returns the account for the link's incomplete messages and transactions.
+// payer returns the quota account that is charged for the link's incomplete messages and
+// transactions: the link's own on the router's connection, which many users share, and otherwise
+// the connection's.
 func (l *inLink) payer() *quota.Account {
 	if l.s.c.uplink {
 		return &l.ownAccount
@@ -189,8 +193,9 @@ func (l *inLink) budget() *queue.Budget {
 	return &l.s.budget
 }
 
-// countReceived counts one delivery against the link's credit, and sends the withheld outcomes with
-// the last. It schedules a flow if the peer has exceeded its credit.
+// countReceived counts one delivery against the link's credit, and sends the outcomes that flow
+// control has delayed once the credit is used up. It schedules a flow if the peer has exceeded its
+// credit.
 func (l *inLink) countReceived(k *core) {
 	l.budget().Received(&l.sender, k.elapsed)
 	if l.sender.Credit() == 0 {
@@ -359,7 +364,8 @@ func (l *inLink) detachWithError(k *core, e *amqp.Error) {
 	l.e.Detach(true, e)
 }
 
-// limitOutcome returns the outcome at a full queue whose limit policy is not reject.
+// limitOutcome returns the outcome, modified or released, for a message that a full queue refuses
+// if its limit policy is not reject.
 func (l *inLink) limitOutcome(n *node) amqp.Raw {
 	switch {
 	case n.q.Definition.Refusal == queue.Modify:

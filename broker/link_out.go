@@ -35,13 +35,15 @@ type outLink struct {
 	forward         *forwardLink // the forwarding state; nil unless the queue has attached it for its forwardTo
 	forClient       bool         // a router attached the link for one of its clients
 	waypoint        bool         // the router's own link for message-routed traffic
-	resumeQueue     func()       // after the link has ended, ends the suspension of n; nil = there is none
+	// resumeQueue lets n dispatch again once this ended link's unsettled messages are requeued; nil
+	// if the link has not suspended n.
+	resumeQueue func()
 
 	progressAt int64 // core.elapsed at its attach, its latest outcome, or a delivery while it held no other
 
 	releases clientrule.Releases
 	acks     ackClock
-	client   queuelink.Client // the client behind a broker link or a link route, as far as its router has stated it
+	client   queuelink.Client // the client for which a router has attached the link, as far as the router has stated it
 
 	since int64 // when the subscriber attached, in Unix nanoseconds; see claimant
 	// sponsor is the identity that distinguishes a restricted edge router's subscribers from all
@@ -49,8 +51,8 @@ type outLink struct {
 	sponsor  string
 	instance string   // identifies the subscriber's connection; see claimant.instance
 	contest  *contest // another client's attempt to take over the subscription; nil = none
-	// reach is the stored upper bound on the sequence numbers that n may have delivered; nil if n
-	// has none, or the link browses.
+	// reach is the stored upper bound on the sequence numbers that n may have delivered, by which a
+	// restart after a crash marks redeliveries; nil if n has none, or the link browses.
 	reach *reach
 	consumerResumption
 	seat
@@ -80,8 +82,9 @@ func (l *outLink) attachConsumer(k *core) {
 	l.n.schedule(k)
 }
 
-// markReady wakes the link among its queue's ready consumers if it can send, and schedules the
-// queue.
+// markReady has the next dispatch try to deliver to this consumer, if it has credit or a delivery
+// in progress, and its output is not blocked. Otherwise it removes the consumer from those that
+// dispatch tries.
 func (l *outLink) markReady(k *core) {
 	switch {
 	case !l.outputBlocked && !l.detached && (l.e.Credit() > 0 || l.sending):
@@ -92,7 +95,8 @@ func (l *outLink) markReady(k *core) {
 	l.n.schedule(k)
 }
 
-// A deliverResult is the result of one call of outLink.deliver.
+// A deliverResult tells dispatch whether a consumer got a message or, if not, why: whether to try
+// it again later, or only when it has credit or a message arrives.
 type deliverResult uint8
 
 const (
@@ -229,7 +233,8 @@ func (l *outLink) prepare(k *core, seq queue.Seq, m *queue.Message) (tag []byte,
 // were replaced, dropped by a ring queue, or removed behind a browser.
 const maxExcessUnsettled = 50_000
 
-// mustSettle reports whether the consumer gets no more messages until it settles some (QUEUE 3.14).
+// mustSettle reports whether the consumer gets no more messages until it settles some, because its
+// unsettled deliveries exceed the queue's depth by maxExcessUnsettled (QUEUE 3.14).
 // Acknowledgements in a transaction do not count, because the transaction is charged for them.
 func (l *outLink) mustSettle() bool {
 	excess := l.unsettled - int(l.acks.enlisted) - l.s.c.b.excessUnsettled

@@ -29,14 +29,15 @@ func (c *conn) brokerAddress(k *core, a *amqp.Attach) (_ queuelink.Address, forC
 	return queuelink.Address{Queue: written}, false
 }
 
-// routedUser is the pseudo-user that is charged for all clients that reach the broker without a
-// broker link.
+// routedUser is the pseudo-user whose quotas are charged for clients whose router does not name
+// their user: those that reach the broker through a link route, or through the router's own links
+// for message-routed traffic.
 const routedUser = "the clients of link routes and waypoints"
 
 // userOf returns the user whose quotas a new link uses: the connection's user or, on the router's
-// connection, the user that a broker link names, or else routedUser. Only a router can attach a
-// broker link, so the user property is trusted only there; a link route passes on whatever
-// properties its client has set.
+// connection, the user named in a link that a router has attached for its client, or else
+// routedUser. Only a router can attach such a link, so the user property is trusted only there; a
+// link route passes on whatever properties its client has set.
 func (c *conn) userOf(k *core, a *amqp.Attach) string {
 	if !c.uplink {
 		return c.account.User()
@@ -52,7 +53,8 @@ func (c *conn) isWaypoint(a *amqp.Attach) bool {
 	return c.uplink && a.DesiredCapabilities.HasSymbol(queuelink.Waypoint)
 }
 
-// isAnonymousSender reports whether the link's source has the capability queuelink.AnonymousSender.
+// isAnonymousSender reports whether a router has attached the link to carry the messages of a
+// client's anonymous sender to one queue, as the source capability queuelink.AnonymousSender shows.
 func isAnonymousSender(a *amqp.Attach) bool {
 	return a.Source != nil && a.Source.Capabilities.HasSymbol(queuelink.AnonymousSender)
 }
@@ -112,10 +114,10 @@ func asksForTemporary(t *amqp.Target) bool {
 }
 
 // checkOwner refuses a receiver at a temporary queue or topic that another connection has created
-// (QUEUE 8.6). If a router has chosen the node's name, the router checks the owner, so only broker
-// links may receive from the node. A queue created by another connection's dynamic source is
-// refused to clients restricted by policy, and to the router's clients, whose policy the broker
-// does not know.
+// (QUEUE 8.6). If a router has chosen the node's name, the router checks the owner, so only links
+// that a router attaches for its clients may receive from the node. A queue created by another
+// connection's dynamic source is refused to clients restricted by policy, and to the router's
+// clients, whose policy the broker does not know.
 func (c *conn) checkOwner(k *core, n *node, a *amqp.Attach, forClient bool) *amqp.Error {
 	name := n.q.Definition.Name
 	if queuelink.IsOwned(name) && !forClient {

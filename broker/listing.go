@@ -30,7 +30,9 @@ func (k *core) storeID() string {
 	return "unknown-" + string(k.host()) // the store has failed
 }
 
-// ListHeader returns the store's id and the replication logs for the broker's list.
+// ListHeader returns what the broker advertises about itself in the routers' queue directory: its
+// store's id, the ids and names of its replication logs, and the remote logs that its bridges
+// follow.
 func (b *Broker) ListHeader() (h directory.Header) {
 	k := b.lock()
 	defer k.unlock()
@@ -48,7 +50,9 @@ func (b *Broker) ListHeader() (h directory.Header) {
 	return h
 }
 
-// A Listing is the part of a queue's entry in the directory that its definition does not give.
+// A Listing is the run-time state that routers advertise about a queue or topic in their queue
+// directory, beside its definition: such as a topic's creation time, whether it has had
+// subscriptions, and which queue it replicates.
 type Listing struct {
 	Since    int64
 	Use      directory.Use
@@ -70,7 +74,8 @@ const (
 
 func (n *node) isShadowed() bool { return n.listing >= shadowedAndEmpty }
 
-// reportOrphaned has the router withdraw a replica whose source is deleted, or list it again.
+// reportOrphaned has the router stop advertising an empty replica whose source queue was deleted,
+// or advertise it again once that no longer applies.
 func (n *node) reportOrphaned(k *core) {
 	if orphaned := k.replicaState(n.q) == ReplicaOrphaned; orphaned != (n.listing == orphanedReplica) && n.q.Definition.Waypoint {
 		n.listing = usualListing
@@ -81,7 +86,8 @@ func (n *node) reportOrphaned(k *core) {
 	}
 }
 
-// ListingOf returns the listing of a queue or topic, or the zero value if there is none.
+// ListingOf returns the run-time state that routers advertise about a queue or topic in their queue
+// directory, or the zero value if it does not exist.
 func (b *Broker) ListingOf(name string) (l Listing) {
 	k := b.lock()
 	defer k.unlock()
@@ -195,8 +201,8 @@ func (k *core) firstSequence(d *queue.Definition) (s queue.Seq) {
 	return s
 }
 
-// since returns the time of a topic's creation, as [directory.Entry.Since]. It is about 0 if an
-// earlier release has created it.
+// since returns the time of a topic's creation, as [directory.Entry.Since], from the low bits of
+// its sequence number. It is about 0 if an earlier release has created it.
 func (n *node) since() int64 { return int64(n.q.Last() % queue.EpochLength) }
 
 func (n *node) lineage() directory.Lineage {
@@ -207,10 +213,10 @@ func (n *node) lineage() directory.Lineage {
 	return directory.Lineage{Queue: uint32(n.q.ID), Epoch: n.q.Epoch(), From: d.Feed.Origin, FromQueue: uint32(d.Feed.Queue)}
 }
 
-// fences reports whether the queue directory prefers n, or the topic or template that n moves
-// between sites with, to another site's queue whose next sequence number is next. The directory
-// must be asked because a recreated queue has lost its predecessor's epoch, which the directory
-// still lists.
+// fences reports whether another site's request to hand n over is outdated: the queue directory
+// lists n, or the topic or template that it moves between sites with, with a higher promotion count
+// (epoch) than that site's queue, whose next sequence number is next. The directory must be asked
+// because a recreated queue has lost its predecessor's epoch, which the directory still lists.
 func (n *node) fences(k *core, next queue.Seq) bool {
 	d := n.root(k).q.Definition
 	return k.opts.ListedEpoch != nil && d.Role == queue.Live && next >= queue.EpochLength &&
@@ -235,8 +241,9 @@ func (b *Broker) Demote(key directory.Key, epoch uint32) {
 	}
 }
 
-// feeder returns the node that must not stay live without n, because n would miss its messages: the
-// topic of a subscription, or the template of a wildcard. Otherwise it returns n.
+// feeder returns the node that must move to another site together with n, because n would otherwise
+// miss the messages published to it: the topic of a subscription, or the template of a wildcard.
+// Otherwise it returns n.
 func (n *node) feeder(k *core) *node {
 	switch s := n.subscription; {
 	case n.q.Definition.Subscription.Wildcard || (n.topic != nil && len(n.topic.wildcards) > 0):
@@ -247,8 +254,8 @@ func (n *node) feeder(k *core) *node {
 	return n
 }
 
-// lacksWaypoint reports whether n is a queue or topic without a waypoint, which by default has no
-// directory entry of its own.
+// lacksWaypoint reports whether n is a queue or topic that routers do not advertise under its own
+// name by default, because its definition does not set Waypoint.
 func (n *node) lacksWaypoint() bool {
 	d := n.q.Definition
 	return !d.Waypoint && n.subscription == nil && !n.isAnchor && (d.Role == queue.Live || d.Role.Elsewhere())
@@ -277,7 +284,8 @@ func (n *node) belongsToTemplate(k *core) bool {
 	return ok && t.Definition.Topic.Enabled
 }
 
-// coveringTemplate returns the listed template by which routers reach the queue or topic, or nil.
+// coveringTemplate returns the advertised template whose prefix matches the name of the queue or
+// topic and that creates nodes of its kind, or nil. Routers reach the node through that template.
 func (n *node) coveringTemplate(k *core) *Template {
 	if t, ok := k.templates.Match(address.Plain(n.q.Definition.Name)); ok && !t.Unlisted && t.Definition.Topic.Enabled == (n.topic != nil) {
 		return t
@@ -305,10 +313,11 @@ func (n *node) removedTemplate(k *core) string {
 	return record
 }
 
-// isListedByName reports whether a template's queue or topic needs a directory entry of its own. It
-// does if it is live here, but no template routes clients to it: the template is removed, is
-// shadowed, or was not promoted with it. In the first two cases, a topic with subscriptions is
-// listed at all its sites, so that its publishers wait during a switchover.
+// isListedByName reports whether routers must advertise a template's queue or topic under its own
+// name. They must if it is live here, but no template routes clients to it: the template is
+// removed, is hidden by other brokers' names, or was not promoted with it. In the first two cases,
+// a topic with subscriptions is listed at all its sites, so that its publishers wait during a
+// switchover.
 func (n *node) isListedByName(k *core) bool {
 	d := n.q.Definition
 	if !n.belongsToTemplate(k) {
@@ -360,8 +369,8 @@ func (n *node) shadowByContent() listingState {
 
 // isLeftover reports whether the queue or topic is to be deleted once it is empty and unused,
 // because its template was removed. A node that an operator has defined since is retained. So is a
-// promoted topic that a wildcard subscription matches, because its directory entry fences the topic
-// at the former site.
+// promoted topic that a wildcard subscription matches, because its directory entry keeps the topic
+// at the former site from being used.
 func (n *node) isLeftover(k *core) bool {
 	if !n.mayBeOfTemplate() || n.removedTemplate(k) == "" || k.templates.discardTargets[address.Plain(n.q.Definition.Name)] {
 		return false

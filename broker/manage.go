@@ -301,8 +301,8 @@ func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 	return done, err
 }
 
-// executeInChunks runs a long management operation on one queue: it calls f under the lock, and
-// waits for the store, until f is done or fails.
+// executeInChunks runs a long management operation on one queue in steps. It repeatedly calls f
+// under the lock and waits for the store, until f is done or fails.
 func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, err error)) error {
 	for {
 		done := false

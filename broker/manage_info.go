@@ -43,7 +43,8 @@ func (i *QueueInfo) DeadLettered() uint64 { return i.Dequeued[queue.DeadLettered
 func (i *QueueInfo) Expired() uint64 { return i.Dequeued[queue.Expired] }
 
 // Declared reports whether the operator has created the queue or topic. Replicas are charged to no
-// user, so only its waypoint distinguishes a declared replica from one that a template created.
+// user, so only Definition.Waypoint, which has routers advertise it by name, distinguishes a
+// declared replica from one that a template created.
 func (i *QueueInfo) Declared() bool {
 	d := &i.Definition
 	return i.ChargedTo == "" && (d.Subscription.Topic == "" || d.Subscription.Declared) && (d.Waypoint || d.Role == queue.Live || d.Role == queue.Log)
@@ -87,7 +88,8 @@ func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
 	return k.lookupConfigured(address).publicInfo(k)
 }
 
-// publicInfo returns the queue's statistics. ok is false if n is nil or a bridge.
+// publicInfo returns the queue's definition and statistics for management. ok is false if n is nil,
+// or is the internal queue of a replication bridge.
 func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 	if n == nil || n.bridge != nil {
 		return i, false
@@ -95,8 +97,8 @@ func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 	return n.info(k), true
 }
 
-// info returns the queue's definition and statistics. Waypoint links do not count as producers or
-// consumers.
+// info returns the queue's definition and statistics. The router's own links for message-routed
+// traffic do not count as producers or consumers.
 func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.discards.undeliverable}
 	i.Replica, i.ActiveConsumer = k.replicaState(n.q), n.activeConsumer(k)
@@ -151,7 +153,9 @@ func (c ConsumerInfo) String() string {
 	return fmt.Sprintf("link %q of container %q, connection %d of router %q, %s", c.Link, c.Container, c.Connection, c.Router, c.User)
 }
 
-// statedClient returns what the router says about the client of a link that it attaches.
+// statedClient returns the identity of the client behind a link (its router, connection and link
+// name), as the attaching router states it, for logs and management. It is empty for a direct
+// client, and for the router's own links.
 func (c *conn) statedClient(a *amqp.Attach, forClient bool) queuelink.Client {
 	if forClient {
 		return queuelink.ParseClient(a.Properties)
@@ -226,7 +230,8 @@ type nodeIndex struct {
 	spelled ordered.Set[spelledNode] // the nodes whose name differs from their plain address, such as "/orders"
 }
 
-// An indexedNode has the kind beside the node, so that a scan need not read the node.
+// An indexedNode is an entry in the sorted index of queues and topics that management lists. It has
+// the kind beside the node, so that a scan need not read the node.
 type indexedNode struct {
 	node *node
 	kind Kinds
@@ -256,8 +261,9 @@ func (x *nodeIndex) remove(name string) {
 	x.spelled.Delete(spelledKey(name))
 }
 
-// A List is a selection of a broker's nodes, sorted by name. Its members are fixed, and their
-// statistics are read on request. A node that has been deleted meanwhile has no messages.
+// A List is a selection of a broker's queues, topics and subscriptions for management, sorted by
+// name. Its members are fixed, and their statistics are read on request. One that has been deleted
+// meanwhile has no messages.
 type List struct {
 	broker *Broker
 	nodes  []*node

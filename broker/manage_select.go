@@ -56,7 +56,8 @@ func (b *Broker) BrowseSelected(name string, s Selection, f func(*Browsed) (more
 	})
 }
 
-// A taker removes a message from n, and reports whether it has.
+// A taker is the action of a purge, move or replay on one selected message. It reports whether it
+// has removed the message from the queue n.
 type taker func(k *core, n *node, seq queue.Seq, m *queue.Message) (taken bool, err error)
 
 // takeSelected passes the selected messages of a queue, oldest first, to a function that removes

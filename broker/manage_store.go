@@ -31,8 +31,8 @@ func (b *Broker) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 // applied to the store. The text is stored in Feed.Origin of the queue's definition.
 const appliedName = queuelink.InternalPrefix + "applied-sections"
 
-// AppliedSections returns the record that [Broker.SetAppliedSections] has stored, or "" if there is
-// none.
+// AppliedSections returns the caller's record of which configuration sections it has applied to
+// this broker, as [Broker.SetAppliedSections] has stored it, or "" if there is none.
 func (b *Broker) AppliedSections() string {
 	k := b.lock()
 	defer k.unlock()
@@ -53,7 +53,8 @@ func AppliedSectionsIn(stored []queue.Definition) string {
 	return ""
 }
 
-// IsAppliedSections reports whether name is that of the definition which [AppliedSectionsIn] reads.
+// IsAppliedSections reports whether name is that of the internal queue which records the applied
+// configuration sections; see [AppliedSectionsIn].
 func IsAppliedSections(name string) bool { return name == appliedName }
 
 // SetAppliedSections stores the caller's record of the configuration that it has applied, and waits

@@ -6,7 +6,7 @@ import (
 	"qdrouter/broker/selector"
 )
 
-// A node is a queue together with its links and delivery state.
+// A node is a queue or topic together with its links and delivery state.
 type node struct {
 	q         *queue.Queue
 	lastBatch *batch // the latest store batch that involves this queue, while it is pending
@@ -18,10 +18,10 @@ type node struct {
 	suspended      int32      // operations in progress whose partial effect consumers must not see
 	nextLossLog    int32      // the second of core.elapsed from which a lost message is logged again
 	role           queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
-	scheduled      bool       // the node is serviced before the lock is released; it is in core.scheduledNodes
+	scheduled      bool       // node.service runs before the lock is released; it is in core.scheduledNodes
 	timed          bool       // the ticker checks the node; it is in core.timedNodes
 	deferred       bool       // the node has work left for a background goroutine; it is in core.deferredNodes
-	postponed      bool       // a background job will service the node; see postponeService
+	postponed      bool       // a background job will run node.service; see postponeService
 	loading        bool       // payloads are being read for consumers
 	// unclassified is set for a recovered or replicated queue until classifyQueues has determined
 	// whether a template created it.
@@ -30,14 +30,15 @@ type node struct {
 	isAnchor            bool // the node represents a replicated template, and has no links or messages
 	forwards            bool // the node forwards its messages, and has an entry in core.forwarders
 	listing             listingState
-	atHardLimit         bool // the queue is full at a hard limit, as last reported to limitWatchers
+	atHardLimit         bool // the queue is at maxCount and never pauses senders by count, as last reported to limitWatchers
 	isOverfilled        bool // a sender may be allowed to exceed the queue's limits; see inLink.overfills
 	flowStopped         bool // flow control has stopped the senders
 	// atCommonLimit is set while the queue pauses its senders, or its topic, because all queues
 	// together are near the broker's maxMemory.
 	atCommonLimit bool
-	// hasUnclaimedOffers means that a consumer has detached or was paused, so messages that are
-	// stored as about to be delivered may have no consumer.
+	// hasUnclaimedOffers means that a consumer has detached or was paused, so messages that a
+	// cluster has stored as about to be delivered may have no consumer. A new leader would mark
+	// them as redelivered; see retractOffers.
 	hasUnclaimedOffers bool
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
@@ -57,12 +58,14 @@ type node struct {
 	// their clients hold, before the queue delivers again.
 	awaited int32
 
-	budget        queue.Budget
-	parked        parkedMessages
-	senders       map[*queue.Sender]*inLink // exactly the attached links that send to the queue
-	limitWatchers []*inLink                 // the senders to notify when atHardLimit changes; see inLink.watchLimit
-	flowChangedAt int64                     // Unix milliseconds at which flowStopped last changed
-	withheld      []pendingAccept           // accepts delayed by flow control, for senders that credit cannot stop
+	budget  queue.Budget
+	parked  parkedMessages
+	senders map[*queue.Sender]*inLink // exactly the attached links that send to the queue
+	// limitWatchers are the links of anonymous senders whose routers are notified when the queue
+	// becomes full or has space again; see inLink.watchLimit.
+	limitWatchers []*inLink
+	flowChangedAt int64           // Unix milliseconds at which flowStopped last changed
+	withheld      []pendingAccept // accepts delayed by flow control, for senders that credit cannot stop
 
 	discards discardState
 	past     *history // counters for diagnosis; nil until node.history allocates them
@@ -80,7 +83,8 @@ type node struct {
 	bridge           *bridge         // fetches another site's replication events; nil unless the role is queue.Bridging
 }
 
-// schedule has the node serviced before the lock is released.
+// schedule marks the queue as changed, so that its flow control, expiry and dispatch (node.service)
+// run before the broker's lock is released.
 func (n *node) schedule(k *core) {
 	if !n.scheduled {
 		n.scheduled = true
@@ -152,9 +156,9 @@ func (n *node) needsTicks() bool {
 	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.timesAcks() || n.needsPolling())
 }
 
-// needsPolling reports whether the node is serviced at every tick: for a handover deadline, for
-// credit to rebalance, for memory that other queues may release, for the destination of a dead
-// letter, or to report a missed message.
+// needsPolling reports whether the queue waits for something that does not wake it, and so must be
+// rechecked at every tick: a handover deadline, credit to rebalance, memory that other queues may
+// release, the destination of a dead letter, or the time to report a missed message.
 func (n *node) needsPolling() bool {
 	s := n.subscription
 	return n.handoverDeadline != 0 || n.atCommonLimit || n.budget.Waits() || n.parked.awaitedSubscription() != nil || n.discards.held != nil ||
@@ -170,8 +174,8 @@ func (n *node) removeMessage(k *core, seq queue.Seq, durable bool, r queue.Reaso
 	return b
 }
 
-// deferService has the node serviced again after other goroutines have had a chance to take the
-// lock.
+// deferService has a background goroutine continue the queue's dispatch and other pending work
+// (node.service) after other goroutines have had a chance to take the lock.
 func (n *node) deferService(k *core) {
 	if n.deferred {
 		return

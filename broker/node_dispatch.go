@@ -32,8 +32,8 @@ func (n *node) runLength(consumers int) int {
 }
 
 // dispatch delivers messages to the ready consumers in turn, until no messages are left, no
-// consumer can take one, or the rest of the work is deferred. It asks only the consumers that are
-// awake or waiting. It does nothing during a handover or a suspension.
+// consumer can take one, or the rest of the work is deferred. It skips the idle consumers that no
+// message has woken. It does nothing during a handover or a suspension.
 func (n *node) dispatch(k *core) {
 	if n.handoverDeadline != 0 || n.suspended > 0 || !n.scanValues(k) || !n.wakeDelayed(k) || n.ready == nil {
 		return
@@ -59,9 +59,10 @@ func (n *node) dispatch(k *core) {
 	}
 }
 
-// serveAwake delivers to the awake consumers in round-robin order until none is awake. It reports
-// false if the work budget is used up first. After each consumer that got a message, it advances
-// the watch, so that sleeping consumers get their share.
+// serveAwake delivers in round-robin order to the consumers that may have a message to take, until
+// none is left. It reports false if the work budget is used up first. After each consumer that got
+// a message, it checks whether a new message is for an idle consumer with a selector or message
+// group, so that those get their share.
 func (r *readyConsumers) serveAwake(k *core, n *node) (done bool) {
 	run, turns := 1, 0 // turns counts down the current round
 	for watches := true; ; {
@@ -109,7 +110,8 @@ func (r *readyConsumers) serveAwake(k *core, n *node) (done bool) {
 	}
 }
 
-// consumers returns the queue's ready consumers, which it allocates on first use.
+// consumers returns the scheduler of the queue's consumers that have credit, which it allocates on
+// first use.
 func (n *node) consumers() *readyConsumers {
 	if n.ready == nil {
 		n.ready = &readyConsumers{}

@@ -15,12 +15,15 @@ func (n *node) mustStopSenders(k *core) bool {
 	return n.q.Stopped() || n.parked.awaitsBytes(n) || n.lacksResources(k) || n.topic.isStoppedBySubscription(k, n)
 }
 
-// lacksResources reports whether senders have to wait however much space the queue has.
+// lacksResources reports whether senders have to wait however much space the queue has: the broker
+// is near maxMemory, replication is too far behind, or the queue is being handed over to another
+// site.
 func (n *node) lacksResources(k *core) bool {
 	return n.atCommonLimit || k.replication.blocks(n) || n.handoverDeadline != 0
 }
 
-// updateFlow stops or resumes the senders.
+// updateFlow records whether flow control stops the queue's senders now, and reports a change to
+// Options.Flow. When flow resumes, it sends the outcomes that were delayed.
 func (n *node) updateFlow(k *core) {
 	if stopped := n.mustStopSenders(k); stopped != n.flowStopped {
 		n.flowStopped = stopped
@@ -44,8 +47,9 @@ func (n *node) intake(k *core) (room, credit int64, stopped bool) {
 	return room, min(room, n.roomInMemory(k), n.parked.roomToWait(k, n)), stopped
 }
 
-// balanceCredit issues and revokes the credit of the queue's senders, and reports to them when it
-// reaches or leaves a hard limit.
+// balanceCredit issues and revokes the credit of the queue's senders, according to its free space.
+// If the queue never pauses senders by count, it also notifies the routers of anonymous senders
+// when it becomes full or has space again.
 func (n *node) balanceCredit(k *core) {
 	n.budget.HardLimit = n.hasHardLimit()
 	room, credit, stopped := n.intake(k)
@@ -98,14 +102,16 @@ func (n *node) hasHardLimit() bool {
 }
 
 // mayWait reports whether the link's latest message may wait for space in n, instead of getting the
-// outcome of its limit policy.
+// outcome of its limit policy. A forwarded message always may. Any other must be within its credit,
+// and may not wait if its sender is anonymous, no other shard has space, and the queue never pauses
+// its senders by count.
 func (l *inLink) mayWait(n *node) bool {
 	return l.forward != nil || (l.inCredit && !(l.sender.Refusable && n.hasHardLimit()))
 }
 
-// watchLimit has the broker link of an anonymous sender notified when its queue is at the hard
-// limit, now or later, and once more when the queue has space again. Other links are not notified,
-// so idle senders add no cost to a message (QUEUE 3.5).
+// watchLimit has the router of an anonymous sender notified when the link's queue is full at its
+// hard limit (a maxCount without flow control), now or later, and once more when the queue has
+// space again. Other links are not notified, so idle senders add no cost to a message (QUEUE 3.5).
 func (l *inLink) watchLimit(k *core) {
 	if l.reportsFull && l.watcherPosition == 0 {
 		l.n.limitWatchers = append(l.n.limitWatchers, l)
@@ -183,8 +189,8 @@ func (n *node) room(k *core) int64 {
 	return room
 }
 
-// revokeFromRouters revokes the credit of the senders' broker links, although messages may be in
-// flight.
+// revokeFromRouters revokes the credit of the queue's senders that are attached through the router,
+// although messages may be in flight. Unlike direct clients, routers can buffer those messages.
 func (n *node) revokeFromRouters(k *core) {
 	k.work += len(n.senders) / 64
 	for _, l := range n.senders {
@@ -195,8 +201,8 @@ func (n *node) revokeFromRouters(k *core) {
 	}
 }
 
-// widenWindow raises the credit window of a sender's broker link to asked, which a router requests
-// for a path with high latency. The queue's free space still limits the credit (QUEUE 3.18).
+// widenWindow raises the credit window of a router's link to asked, which the router requests for a
+// path with high latency. The queue's free space still limits the credit (QUEUE 3.18).
 func (l *inLink) widenWindow(asked uint32) {
 	if !l.s.c.uplink || l.n == nil || l.record == nil || asked <= l.record.enqueued.Window {
 		return

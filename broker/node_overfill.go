@@ -50,14 +50,14 @@ func (p *parkedMessages) overfill() {
 	}
 }
 
-// awaitsQuota reports whether the oldest parked message may exceed the queue's limits, and so waits
-// for another resource, such as a quota.
+// awaitsQuota reports whether the oldest message that waits to enter the queue is allowed to exceed
+// the queue's limits, and so must be waiting for another resource, such as a quota.
 func (p *parkedMessages) awaitsQuota() bool { return len(p.messages) > 0 && p.messages[0].overfills }
 
-// takesBeyondLimits reports whether a parked message may be enqueued although the queue is full.
-// The message must be marked to overfill, must not risk a refusal that waiting might avoid, and
-// must leave quota for its user's other messages. The quotas of a topic's subscriptions are checked
-// when it is published.
+// takesBeyondLimits reports whether a message that waits for space may be enqueued although the
+// queue is full, so that it is not lost when a router stops. The message must be marked for that
+// (overfills), must not risk a refusal that waiting might avoid, and must leave quota for its
+// user's other messages. The quotas of a topic's subscriptions are checked when it is published.
 func (n *node) takesBeyondLimits(k *core, in *incomingMessage) bool {
 	m := &in.m
 	if !in.overfills || k.errStorage(n, m, false) != nil || !n.hasSpareMemory(k, n.q.Footprint(m)) {
@@ -86,7 +86,8 @@ func (l *inLink) isDeparting(k *core) bool {
 	return l.overfills || (k.stopping && l.s.c.closedBySupervisor)
 }
 
-// acceptDeparting sends the withheld outcomes of the senders whose routers are stopping.
+// acceptDeparting sends the outcomes that flow control has delayed, to those senders whose routers
+// are stopping.
 func (n *node) acceptDeparting(k *core) {
 	n.withheld = slices.DeleteFunc(n.withheld, func(a pendingAccept) bool {
 		departs := !a.l.detached && a.l.isDeparting(k)
@@ -122,7 +123,9 @@ func (n *node) lendCredit(k *core) {
 	}
 }
 
-// overfillsSubscription reports whether the copy m of a published message ignores the limits of s.
+// overfillsSubscription reports whether the copy m of a published message may exceed the limits of
+// the subscription s, instead of waiting for space, because a router is stopping. The copy alone
+// must still fit in maxSize.
 func (in *incomingMessage) overfillsSubscription(s *node, m *queue.Message) bool {
 	most := s.q.Definition.MaxSize
 	return in.overfills && s.subscription.blocksWhenFull() && (most == 0 || int64(m.Size) <= most)

@@ -43,7 +43,8 @@ type parkedMessages struct {
 // in bytes.
 const parkOverhead = 256
 
-// mustPark reports whether a message within credit has to wait for space.
+// mustPark reports whether a message that was sent within credit has to wait in memory, without an
+// outcome, because the queue is at maxCount or maxSize.
 func (n *node) mustPark(k *core, m *queue.Message) bool { return n.room(k) == 0 || n.parksForSize(m) }
 
 // parksForSize reports whether a message waits at the queue's maxSize. Without flow control it is
@@ -54,8 +55,8 @@ func (n *node) parksForSize(m *queue.Message) bool {
 	return pauses && size <= d.MaxSize && n.q.Fits(1, size, m.Size) == queue.FullSize
 }
 
-// awaitsBytes reports whether the oldest message waits at maxSize. A large one can do so below the
-// flow threshold.
+// awaitsBytes reports whether the oldest message that waits to enter the queue n does not fit
+// within its maxSize. That can happen to a large message below the flow threshold.
 func (p *parkedMessages) awaitsBytes(n *node) bool {
 	return len(p.messages) > 0 && n.parksForSize(&p.messages[0].m)
 }
@@ -63,13 +64,14 @@ func (p *parkedMessages) awaitsBytes(n *node) bool {
 // assumedSize stands for the size of a node's messages until one has arrived, in bytes.
 const assumedSize = 256 << 10
 
-// parkedSize estimates the memory that the next message would take while it waits.
+// parkedSize estimates the bytes of memory that the queue's next message would take while it waits
+// for space, from the size of recent messages.
 func (n *node) parkedSize() int64 {
 	return cmp.Or(n.budget.RecentSize(), assumedSize-parkOverhead) + parkOverhead
 }
 
-// roomToWait returns a limit for the senders' credit, so that the messages that may have to be
-// parked use about a sixteenth of the smallest memory quota at most.
+// roomToWait returns a limit for the senders' credit, so that the messages that may have to wait in
+// memory for space in the queue use about a sixteenth of the smallest memory quota at most.
 func (p *parkedMessages) roomToWait(k *core, n *node) int64 {
 	free, size := int64(0), n.parkedSize()
 	switch {
@@ -86,8 +88,8 @@ func (p *parkedMessages) roomToWait(k *core, n *node) int64 {
 	return max(free/size+k.quotas.Smallest()/16/size, 1)
 }
 
-// charge adds size bytes to the parked total and to the quota usage of the user who sent a. A
-// negative size refunds them.
+// charge adds size bytes to the memory of the messages that wait to enter the queue, and to the
+// quota usage of the user who sent a. A negative size refunds them.
 func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 	p.size += size
 	k.quotas.Add(a.l.ownAccount.User(), quota.Usage{Memory: size})
@@ -138,9 +140,9 @@ func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 	return nil
 }
 
-// unpark enqueues, or for a topic publishes, as many parked messages as there is space for. A full
-// disk or a replication backlog also stops it. It refuses all of them when the queue no longer
-// takes messages.
+// unpark enqueues, or for a topic publishes, the messages that wait in memory, oldest first and as
+// far as there is space. A full disk or a replication backlog also stops it. It refuses all of them
+// when the queue no longer takes messages.
 func (p *parkedMessages) unpark(k *core, n *node) {
 	if len(p.messages) == 0 {
 		return
@@ -161,8 +163,8 @@ func (p *parkedMessages) unpark(k *core, n *node) {
 	}
 }
 
-// unparkOldest enqueues, refuses or drops the oldest parked message. If that must wait, done is
-// false, and wait is the result of topic.publish, if any.
+// unparkOldest enqueues, refuses or drops the oldest message that waits to enter the queue. If that
+// must wait, done is false, and wait is the result of topic.publish, if any.
 func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.Error) {
 	a := &p.messages[0]
 	refusal := n.closedToSenders(k)
@@ -206,8 +208,8 @@ func (p *parkedMessages) dropWithdrawn(k *core, n *node) {
 	})
 }
 
-// awaitedSubscription returns the subscription for whose memory the topic's oldest parked message
-// waits, or nil.
+// awaitedSubscription returns the subscription whose lack of memory or space keeps a topic's oldest
+// waiting message from being published, or nil.
 func (p *parkedMessages) awaitedSubscription() *node {
 	if len(p.messages) == 0 {
 		return nil
@@ -215,10 +217,11 @@ func (p *parkedMessages) awaitedSubscription() *node {
 	return p.messages[0].awaits
 }
 
-// leaveRestToRouters revokes the credit of the senders' broker links once the parked messages use
-// more memory than roomToWait has estimated, because they are larger than earlier messages. It also
-// does so once a paused sender is near a memory limit, as when many nodes are paused. The routers
-// then buffer the messages that are in flight, which a direct client could not do.
+// leaveRestToRouters revokes the credit of the routers' links to the queue once the messages that
+// wait for space use more memory than roomToWait has estimated, because they are larger than
+// earlier messages. It also does so once a paused sender is near a memory limit, as when many nodes
+// are paused. The routers then buffer the messages that are in flight, which a direct client could
+// not do.
 func (p *parkedMessages) leaveRestToRouters(k *core, n *node, sender quota.Account) {
 	q := &k.quotas
 	nearLimit := (n.topic == nil || p.awaitedSubscription() != nil) && q.IsNearLimit(sender)
@@ -229,8 +232,8 @@ func (p *parkedMessages) leaveRestToRouters(k *core, n *node, sender quota.Accou
 }
 
 // canWaitInRouter reports whether the link's latest message was refused only for lack of memory to
-// park it at a full queue, and its router has a copy. If the broker ends the link, the router
-// resends the message when the next link gets credit (QUEUE 9.3).
+// let it wait for space in a full queue, and its router has a copy. If the broker ends the link,
+// the router resends the message when the next link gets credit (QUEUE 9.3).
 func (l *inLink) canWaitInRouter(k *core, refusal *amqp.Error) bool {
 	n := l.n
 	lacksMemory := refusal.Condition == amqp.ErrCondResourceLimitExceeded && refusal.Info == nil // the other limits set Info; see errLimit and quota.MarkTooLarge

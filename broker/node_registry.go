@@ -41,8 +41,8 @@ func (k *core) addNode(q *queue.Queue) *node {
 	return n
 }
 
-// removeNode unregisters the node of a deleted queue, stops its metering and detaches its bridge,
-// if it has one.
+// removeNode unregisters the node of a deleted queue, releases its quota charges and detaches its
+// replication bridge, if it has one.
 func (k *core) removeNode(n *node) {
 	n.stopMetering(k)
 	k.resume.forgetReach(k, n)

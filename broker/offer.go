@@ -2,8 +2,8 @@ package broker
 
 import "qdrouter/broker/queue"
 
-// offerCredit returns the total credit of the ready consumers that can take any message, up to
-// most.
+// offerCredit returns the total credit, up to most, of the queue's ready consumers that can take
+// any message. It estimates how many deliveries to record in the store in advance.
 func (n *node) offerCredit(most int) (sum int) {
 	for l := range n.ready.withoutSleepingSelectors() {
 		if !l.consumer.Browse && l.consumer.Match == nil && !l.consumer.Standby() {
@@ -24,8 +24,9 @@ func (n *node) mostOffers() int { return int(min(n.q.Stats().Count, queue.MostOf
 // advance (queue.MostOffered).
 func (l *outLink) offerCredit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
 
-// proposeOffers records in the store which messages the consumer is about to get; see
-// [queue.Queue.Offers]. It reports whether the consumer has to wait for an offer to be committed.
+// proposeOffers records in a cluster's store which messages the consumer is about to get, so that a
+// new leader marks them as redelivered; see [queue.Queue.Offers]. It reports whether the consumer
+// has to wait for such a record to be committed.
 func (l *outLink) proposeOffers(k *core) bool {
 	awaits, proposed := l.consumer.Awaits()
 	if awaits && (!proposed || l.newCredit) {

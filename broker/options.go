@@ -53,19 +53,21 @@ type Options struct {
 
 	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
-	// Problems, if not nil, gets the broker's incidents.
+	// Problems, if not nil, receives the incidents that operators should see, such as lost
+	// messages.
 	Problems *problem.List
 	// Flow, if not nil, is called when flow control stops or resumes a queue's senders. It must not
 	// block or call the broker.
 	Flow func(queue string, stopped bool)
 	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is
-	// handed over to another site or promoted here. It is also called when a template's anchor has
-	// changed, and when a declared subscription or a queue with [Listing.ByName] is deleted. It
-	// must not block or call the broker.
+	// handed over to another site or promoted here. It is also called when the queue that
+	// replicates a template has changed, and when a declared subscription or a queue with
+	// [Listing.ByName] is deleted. It must not block or call the broker.
 	Moved func(queue string)
 
-	// Shadowed, if not nil, reports whether other brokers' names hide a queue or topic that the
-	// template with a prefix has created. It is called under the broker's lock.
+	// Shadowed, if not nil, reports whether a queue or topic that the template with a prefix has
+	// created is hidden: names that other brokers advertise keep routers from reaching it through
+	// that template. It is called under the broker's lock.
 	Shadowed func(name, prefix string) bool
 
 	// TopicsBeyond, if not nil, returns the topics and topic templates that lie within the template
@@ -78,8 +80,9 @@ type Options struct {
 	// under the broker's lock.
 	BypassedSubscriptions func() []directory.Key
 
-	// ListedEpoch, if not nil, returns the epoch with which the queue directory lists a name of
-	// this broker. It is called under the broker's lock.
+	// ListedEpoch, if not nil, returns the promotion count (epoch) with which the routers' queue
+	// directory lists a queue or topic of this broker, so that an outdated handover request can be
+	// ignored. It is called under the broker's lock.
 	ListedEpoch func(name string) uint32
 
 	// FindDestinations looks up the targets of the queues with forwardTo, and fills in the result

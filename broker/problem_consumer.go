@@ -135,7 +135,7 @@ func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited
 }
 
 // allowance returns for how long a healthy consumer in this state may make no progress, or 0 if
-// that is not known.
+// that is not known. A shorter stall is not reported as a warning.
 func (l *outLink) allowance(othersWait bool) time.Duration {
 	timeout := l.n.ackTimeout()
 	switch {
@@ -149,8 +149,9 @@ func (l *outLink) allowance(othersWait bool) time.Duration {
 	return timeout
 }
 
-// withheld explains why the least selective of the consumers that have credit gets none of the
-// ready messages.
+// withheld adds a finding that explains why messages wait although the consumer l has credit: it
+// only browses, its selector matches none, it has returned them as undeliverable-here, or their
+// groups are delayed. l is the least selective of the consumers with credit.
 func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 	const format = "The %s holds %s that its consumers do not get although they have credit: %s"
 	switch {

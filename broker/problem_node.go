@@ -28,7 +28,8 @@ func (l List) Findings() []problem.Finding {
 	return l.nodes[0].judge(k, problem.Normal)
 }
 
-// A judgement collects the findings about one node.
+// A judgement is one diagnosis of a queue or topic. It collects findings, such as a full queue or a
+// stalled consumer, for the operator.
 type judgement struct {
 	k      *core
 	n      *node
@@ -40,7 +41,8 @@ type judgement struct {
 	kept   bool // the latest finding was severe enough to be included in the result
 }
 
-// judge returns the findings about a queue or topic whose severity is least or higher.
+// judge diagnoses a queue or topic, and returns its problems, such as a full queue or a stalled
+// consumer, whose severity is least or higher.
 func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 	recent := n.recentTraffic(k) // also for a replica, whose promotion must not make old losses recent
 	if n.role != queue.Live || n.isAnchor || n.q.Gone() || n.storeFailed(k) {
@@ -76,7 +78,8 @@ func (j *judgement) add(kind problem.Kind, code string, severity problem.Severit
 	j.blame(nil, kind, code, severity, format, args...)
 }
 
-// blame adds a finding whose text names the client c, unless that is nil.
+// blame adds a problem to the diagnosis, and attributes it to the client c, unless that is nil. It
+// omits a problem below the requested severity.
 func (j *judgement) blame(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, format string, args ...any) {
 	j.kept = severity >= j.least
 	if !j.kept {
@@ -90,7 +93,8 @@ func (j *judgement) blame(c *ConsumerInfo, kind problem.Kind, code string, sever
 	j.found = append(j.found, f)
 }
 
-// advise replaces the default remedy of the latest finding.
+// advise replaces the default remedy, the advice to the operator, of the problem that was added
+// last.
 func (j *judgement) advise(remedy string) {
 	if j.kept {
 		j.found[len(j.found)-1].Remedy = remedy
@@ -124,7 +128,7 @@ func (j *judgement) ageOf(at int64) time.Duration {
 	return time.Duration(j.k.now-at) * time.Millisecond
 }
 
-// label names the node in a sentence.
+// label returns the node's name for the text of a problem, such as "queue orders".
 func (j *judgement) label() string {
 	switch s := &j.d.Subscription; {
 	case j.n.topic != nil:
@@ -136,7 +140,7 @@ func (j *judgement) label() string {
 	}
 }
 
-// label names the client in a sentence.
+// label describes the client for the text of a problem, from its host, container id and user.
 func (c ConsumerInfo) label() string {
 	return problem.Peer{Host: c.Host, Container: c.Container, User: unquoted(queuelink.PersonOf(c.User))}.String()
 }
@@ -145,7 +149,8 @@ func (c ConsumerInfo) client() *problem.Client {
 	return &problem.Client{Router: c.Router, Connection: c.Connection, User: c.User}
 }
 
-// settings adds findings for configuration that will cause failures later.
+// settings adds findings for configuration that will cause failures later, such as a dead-letter
+// address that does not exist or a queue that no client can reach.
 func (j *judgement) settings() {
 	k, n := j.k, j.n
 	for _, target := range [...][2]string{{"deadLetterAddress", j.d.DeadLetterAddress}, {"expiryAddress", j.d.ExpiryAddress}} {

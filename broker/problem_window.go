@@ -37,14 +37,18 @@ type trafficWindow struct {
 	losses             [5]problem.Watch
 }
 
-// recentTraffic is the traffic in a window, with the time since the latest offer and delivery.
+// recentTraffic counts a queue's arrivals and departures since it was last healthy, for diagnosing
+// systematic losses. It also has the time since a message was last sent to the queue, and last
+// consumed.
 type recentTraffic struct {
 	traffic
 	current                   traffic // as traffic, but 0 for each kind of loss that has not occurred for problem.Window
 	sinceOffer, sinceDelivery time.Duration
 }
 
-// read advances the window, given the totals at the time now.
+// read returns the traffic since the queue was last healthy, given its totals at the time now. It
+// first restarts the window for arrivals or departures if more than a tenth of those since the last
+// call have succeeded.
 func (w *trafficWindow) read(total traffic, now time.Duration) recentTraffic {
 	t := total.minus(w.seen)
 	w.seen = total

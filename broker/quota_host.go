@@ -73,12 +73,14 @@ type quotas struct {
 	limits   Limits // as passed to SetLimits, without defaults applied
 	refusals uint64
 
-	exempt map[*node]queue.Seq // the operator's queues, with the positions of their entries in the record of owners
+	// exempt holds the queues that count against no quota because the operator has defined them,
+	// each with the sequence number of the stored entry that says so; see ownersName.
+	exempt map[*node]queue.Seq
 	// usedBy connects a queue with a tenant that is not charged for it. The value is the tenantUser
 	// of the tenant that has updated an operator's queue, or has used the queue of a user without a
 	// tenant.
 	usedBy map[*node]string
-	stale  bool // the templates or roles have changed; see classifyQueues
+	stale  bool // templates or roles have changed, so classifyQueues must recount the queues
 
 	nextLog           int64 // core.elapsed from which the next refusal is logged
 	nextAnnotationLog int64 // core.elapsed from which dropped annotations are logged again
@@ -149,8 +151,8 @@ func (k *core) countRefusal(user string, e *amqp.Error) *amqp.Error {
 const linkOverhead = 1024
 
 // chargeLink charges the memory of a new link to record, or returns why the link is refused. For a
-// direct client or a waypoint it charges only its default outcome and the selector in f, which may
-// be nil. chargeLinks covers the rest for a direct client.
+// direct client, or the router's own link for message-routed traffic, it charges only its default
+// outcome and the selector in f, which may be nil. chargeLinks covers the rest for a direct client.
 func (c *conn) chargeLink(k *core, record *quota.Account, a *amqp.Attach, f *filter) *amqp.Error {
 	size := 0
 	if c.uplink && !c.isWaypoint(a) {

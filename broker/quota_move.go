@@ -49,8 +49,8 @@ func (n *node) admitFrom(k *core, source *node, m *queue.Message) *amqp.Error {
 	return n.admitMessage(k, &moved)
 }
 
-// fitsUser reports whether a message for the on-demand queue n is within the quotas of the queue's
-// user. It ignores the tenant's quotas.
+// fitsUser reports whether a message for the client-created queue n is within the quotas of the
+// user who is charged for that queue. It ignores the tenant's quotas.
 func (n *node) fitsUser(k *core, m *queue.Message) bool {
 	n.updateCharge(k)
 	return k.quotas.FitsUser(&n.onDemand.QueueAccount, n.footprint(m))
@@ -133,8 +133,9 @@ func (n *node) asMoved(k *core, m *queue.Message) queue.Message {
 	return moved
 }
 
-// takesReserve reports whether the backlog of n, increased by more, uses the reserved part of its
-// quota. A queue with forwardTo must leave that part free for its target (QUEUE 14.12).
+// takesReserve reports whether the backlog of n, increased by more, would leave less than a fifth
+// of a quota free, and be larger than what is left. A queue with forwardTo must leave that part
+// free for its target (QUEUE 14.12).
 func (n *node) takesReserve(k *core, more quota.Usage) bool {
 	n.updateCharge(k)
 	return n.onDemand != nil && n.subscription == nil && !n.isEmpty() && k.quotas.Crowds(&n.onDemand.QueueAccount, more)

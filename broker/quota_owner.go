@@ -89,9 +89,9 @@ func (n *node) chargeTo(k *core, user string) {
 	n.meter(k, user, &onDemand{template: was.template, dynamic: was.dynamic})
 }
 
-// takeOver charges the queue to user, which is a tenantUser, or returns an error if that would take
-// the tenant too far beyond a quota. Each takeover frees the creator's quota, so without the check
-// the creator could be made to create any number of queues.
+// takeOver moves the quota charges of a client-created queue to user, the pseudo-user of a tenant,
+// or returns an error if that would take the tenant too far beyond a quota. Each takeover frees the
+// creator's quota, so without the check the creator could be made to create any number of queues.
 func (n *node) takeOver(k *core, user string) *amqp.Error {
 	n.updateCharge(k)
 	d := n.onDemand
@@ -117,8 +117,8 @@ func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	return nil
 }
 
-// meteringRestorer returns a function that undoes any later change of the user who is charged for
-// the queue.
+// meteringRestorer returns a function that charges the queue to its present user's quotas again, to
+// undo a failed update.
 func (n *node) meteringRestorer(k *core) func(*core) {
 	metered, updater := n.onDemand, k.quotas.usedBy[n]
 	return func(k *core) {
@@ -155,8 +155,8 @@ func ownerKey(q *queue.Queue) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(q.ID)), crc32.ChecksumIEEE([]byte(q.Definition.Name)))
 }
 
-// storeOwner adds an on-demand queue to the record of owners, if the queue is stored and its
-// creator is known.
+// storeOwner stores which user is charged for a client-created queue, so that the charge survives a
+// restart. It does nothing unless the queue is stored and its creator is known.
 func (n *node) storeOwner(k *core) {
 	d := n.onDemand
 	switch {
@@ -168,8 +168,9 @@ func (n *node) storeOwner(k *core) {
 	}
 }
 
-// appendOwner proposes an entry for the queue in the record of owners, and returns the entry's
-// sequence number. It returns 0 if the queue or the record cannot be stored.
+// appendOwner proposes a stored entry that says which user is charged for the queue, or that it is
+// exempt from quotas, and returns the entry's sequence number. It returns 0 if the queue or the
+// record cannot be stored.
 func (n *node) appendOwner(k *core, kind byte, user string) queue.Seq {
 	if !n.q.Definition.Durable || k.store == nil || k.storeErr != nil || k.nodes[ownersName] != nil {
 		return 0
@@ -177,8 +178,8 @@ func (n *node) appendOwner(k *core, kind byte, user string) queue.Seq {
 	return k.appendToRecord(ownersName, append(append([]byte{kind}, ownerKey(n.q)...), user...))
 }
 
-// passToOperator exempts a queue from the quotas, and stores that in the record of owners.
-// Otherwise a restart would charge the queue to a template that covers its name.
+// passToOperator exempts a queue that the operator has updated from the quotas, and stores the
+// exemption. Otherwise a restart would charge the queue to a template that covers its name.
 func (n *node) passToOperator(k *core) {
 	delete(k.quotas.usedBy, n)
 	if n.onDemand == nil && !n.unclassified {
@@ -204,9 +205,9 @@ func (n *node) storeExemption(k *core, kind byte) {
 	}
 }
 
-// declareForOperator creates a queue that the operator has defined. If the queue has no waypoint
-// and templates exist, it stores an exemption, so that a restart does not mistake the queue for a
-// template's.
+// declareForOperator creates a queue that the operator has defined. If routers do not advertise the
+// queue by name and templates exist, it stores an exemption from the quotas, so that a restart does
+// not mistake the queue for a template's.
 func (k *core) declareForOperator(d *queue.Definition) (*node, *amqp.Error) {
 	n, e := k.declare(d)
 	if e == nil && n.role == queue.Live && n.lacksWaypoint() && k.templates.Len()+len(k.templates.removed) > 0 {
@@ -215,15 +216,16 @@ func (k *core) declareForOperator(d *queue.Definition) (*node, *amqp.Error) {
 	return n, e
 }
 
-// forgetOwner proposes to remove an entry from the record of owners. It does nothing if entry is 0.
+// forgetOwner proposes to remove a stored entry that says which user is charged for a queue. It
+// does nothing if entry is 0.
 func (k *core) forgetOwner(entry queue.Seq) {
 	if entry != 0 && k.storeErr == nil {
 		k.records[ownersName].removeMessage(k, entry, true, queue.Taken)
 	}
 }
 
-// recoverOwners charges the queues that have just been loaded to their owners, and removes the
-// entries that have no queue.
+// recoverOwners charges the queues that have just been loaded to the quotas of the users who were
+// charged before the restart or failover. It removes the stored entries that have no queue.
 func (k *core) recoverOwners() error {
 	var obsolete []queue.Seq
 	err := k.readRecord(ownersName, func(seq queue.Seq, entry []byte) {
@@ -249,7 +251,8 @@ func (k *core) recoverOwners() error {
 	return err
 }
 
-// ownedBy returns the node that an entry in the record of owners describes, or nil.
+// ownedBy returns the queue whose charged user a stored entry names, or nil if that queue does not
+// exist.
 func (k *core) ownedBy(entry []byte) *node {
 	if len(entry) < 1+ownerKeySize {
 		return nil
@@ -257,7 +260,8 @@ func (k *core) ownedBy(entry []byte) *node {
 	return k.nodeWithKey(entry[1:][:ownerKeySize])
 }
 
-// nodeWithKey returns the node whose queue has key as its ownerKey, or nil.
+// nodeWithKey returns the queue that a stored key identifies by its id and a checksum of its name
+// (see ownerKey), or nil.
 func (k *core) nodeWithKey(key []byte) *node {
 	if len(key) != ownerKeySize {
 		return nil

@@ -25,7 +25,7 @@ type onDemand struct {
 	dynamic  bool      // the queue was not created by a template
 
 	creatorUnknown bool      // the queue is charged to a pseudo-user for its template or topic; see adopt
-	entry          queue.Seq // the position of the queue's entry in the record of owners; 0 = none
+	entry          queue.Seq // the sequence number of the stored entry that names the charged user; 0 = none
 }
 
 // countInTemplate adds delta to the counts of the queue's template, if it has one.
@@ -82,14 +82,15 @@ func (n *node) meterForTemplate(k *core, t *Template) {
 	n.meter(k, fmt.Sprintf("the queues of template %q", t.Prefix), &onDemand{template: t, creatorUnknown: true})
 }
 
-// startMetering makes n an on-demand queue: it counts the queue against the user and the template,
-// and charges its memory to the user. t is nil unless a template has created the queue.
+// startMetering applies quotas to a queue that a client has created: it counts the queue against
+// the user and the template, and charges its memory to the user. t is nil unless a template has
+// created the queue.
 func (n *node) startMetering(k *core, user string, t *Template) {
 	n.meter(k, user, &onDemand{template: t, dynamic: t == nil})
 }
 
-// meter installs d, which must have no charges yet, as the accounting of n, and charges the queue
-// to user. It adds the queue to the record of owners, unless d.entry is set.
+// meter starts to charge the queue n and its messages to the quotas of user. d becomes the queue's
+// accounting, and must have no charges yet. It stores who is charged, unless d.entry is set.
 func (n *node) meter(k *core, user string, d *onDemand) {
 	n.onDemand = d
 	n.countDeclared(k)
@@ -119,7 +120,8 @@ func (n *node) stopMetering(k *core) {
 	d.countInTemplate(&k.quotas.Book, -1)
 }
 
-// updateCharge brings the memory and disk charges of an on-demand queue up to date.
+// updateCharge charges the user of a client-created queue for the memory and disk space that the
+// queue uses now. It does nothing for an operator's queue.
 func (n *node) updateCharge(k *core) {
 	if d := n.onDemand; d != nil {
 		size := quota.EmptyQueueSize(n.q.Definition.Name) + n.q.Resident()
@@ -173,9 +175,9 @@ func (n *node) hasSpareMemory(k *core, size int64) bool {
 func (q *quotas) classifyLater() { q.stale = true }
 
 // classifyQueues recounts the queues of each template after the templates have changed. A recovered
-// or promoted queue without a stored owner is charged to the template that covers it, unless it has
-// a waypoint or an operator has defined it since. A subscription without a stored owner is charged
-// to a pseudo-user for its topic, within its tenant's quotas.
+// or promoted queue without a stored owner is charged to the template that covers it, unless
+// routers advertise it by name or an operator has defined it since. A subscription without a stored
+// owner is charged to a pseudo-user for its topic, within its tenant's quotas.
 func (k *core) classifyQueues() {
 	q := &k.quotas
 	if !q.stale {
@@ -237,8 +239,8 @@ func (n *node) countDeclared(k *core) {
 	k.quotas.ResizeShare(&n.share, size)
 }
 
-// followsCommonLimit reports whether n may pause senders for memory. A queue that drops or replaces
-// messages instead may never shrink.
+// followsCommonLimit reports whether n pauses its senders when the whole broker is near maxMemory.
+// A queue that drops or replaces messages does not, because it may never shrink.
 func (n *node) followsCommonLimit() bool {
 	if s := n.subscription; s != nil && (s.topic.node == nil || s.topic.node.q.Definition.Topic.Drop) {
 		return false

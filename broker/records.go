@@ -18,7 +18,8 @@ import (
 
 func isRecord(d *queue.Definition) bool { return d.Role == queue.Counting }
 
-// registryOf returns the map that has the node of a queue: core.records or core.nodes.
+// registryOf returns the map that has the node of a queue: core.records for an internal queue with
+// the broker's own state, and otherwise core.nodes.
 func (k *core) registryOf(q *queue.Queue) map[string]*node {
 	if isRecord(q.Definition) {
 		return k.records

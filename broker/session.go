@@ -11,13 +11,15 @@ import (
 
 // session is the broker's half of a session.
 type session struct {
-	c             *conn
-	e             *amqp.Session
-	unsettled     amqp.Unsettled[delivery] // deliveries that the peer has not settled
-	abandoned     queuelink.Abandoned      // deliveries that have left unsettled because their link has ended
-	windowBlocked []*outLink               // links that wait for the peer's incoming window to open
-	bridge        *bridge                  // the bridge that began the session; nil if the peer did
-	forward       *forwardLink             // the forwarding link that began the session; nil if there is none
+	c         *conn
+	e         *amqp.Session
+	unsettled amqp.Unsettled[delivery] // deliveries that the peer has not settled
+	// abandoned holds the deliveries that were still unsettled when their link ended. A transaction
+	// that acknowledges one of them fails.
+	abandoned     queuelink.Abandoned
+	windowBlocked []*outLink   // links that wait for the peer's incoming window to open
+	bridge        *bridge      // the bridge that began the session; nil if the peer did
+	forward       *forwardLink // the forwarding link that began the session; nil if there is none
 	overdue       overdueHead
 	transacted    bool // the peer has attached a coordinator link in the session
 
@@ -85,8 +87,8 @@ func (s *session) afterCommit(k *core, n *node, answer func(error)) {
 	b.callbacks = append(b.callbacks, s.whileOpen(k, answer))
 }
 
-// whileOpen returns a batch's callback that calls answer if the session's connection can still
-// send.
+// whileOpen wraps answer as a callback for the store's result, which does nothing if the session's
+// connection has ended or is closing.
 func (s *session) whileOpen(k *core, answer func(error)) func(error) {
 	return func(err error) {
 		if s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections

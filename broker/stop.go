@@ -24,11 +24,13 @@ func (b *Broker) storeForRestart() {
 	k.saveJournal()
 }
 
-// holdsClientMessages reports whether n is neither a replication log nor a bridge.
+// holdsClientMessages reports whether n is for clients' messages, and not the internal queue of a
+// replication log or bridge.
 func (n *node) holdsClientMessages() bool { return n.log == nil && n.bridge == nil }
 
 // logStopLosses logs the queues whose messages are lost when the broker stops. The store must be
-// closed. Volatile nodes are omitted, because they end with their clients or are handed over.
+// closed. Temporary nodes and non-durable subscriptions are omitted, because they end with their
+// clients or are handed over.
 func (b *Broker) logStopLosses() {
 	k := b.lock()
 	defer k.unlock()

@@ -70,12 +70,14 @@ func (c *conn) eachLink(in func(*inLink), out func(*outLink)) {
 }
 
 // isDismissed reports whether the connection of a direct client ends through no fault of that
-// client.
+// client: the broker or router is stopping, or the router has stopped its deliveries and closes it.
 func (c *conn) isDismissed(k *core) bool {
 	return !c.uplink && (k.closed || (c.quiesced && c.closedBySupervisor) || (c.supervisor != nil && c.supervisor.IsStopping()))
 }
 
-// supervisedConn is the view of a connection that its brokerconn.Supervisor gets.
+// supervisedConn is the handle by which the router manages a client's direct connection to the
+// broker: it can list the links, stop deliveries and credit, and close the connection. See
+// brokerconn.Supervisor.
 type supervisedConn struct{ c *conn }
 
 func (s supervisedConn) Links() (list []brokerconn.Link) {
@@ -143,8 +145,9 @@ func (s supervisedConn) StopDeliveries() (inFlight bool) {
 	return inFlight
 }
 
-// awaitsReplies reports whether a link of a departing client still gets messages, because its queue
-// is dynamic or temporary.
+// awaitsReplies reports whether a consumer whose connection is about to be closed still gets
+// messages for a short time, because its queue is dynamic or temporary and so may hold replies to
+// its requests.
 func (l *outLink) awaitsReplies(k *core) bool {
 	if c := l.s.c; k.elapsed >= c.repliesDue || c.closedBySupervisor || l.n == nil {
 		return false

@@ -20,10 +20,10 @@ type writeBehind struct {
 	senders   map[*senderRecord]struct{} // the records of the links whose transient messages are not all stored yet
 	failed    map[queue.ID]int64         // the number of copies that the store has failed to commit, or that a stop had no space for
 	due       bool                       // the next store batch carries the pending copies of transient messages
-	hasMore   bool                       // the bounds of the latest write have left messages out
+	hasMore   bool                       // the latest background write has reached its size limit, so another must follow
 	inFlight  int                        // writes that the store has not finished
 
-	confirmations []pendingConfirmation // the outcomes for copies, which count as stored after the next write
+	confirmations []pendingConfirmation // consumers' outcomes for copied messages, which count as stored after the next write
 	lacksSpace    bool                  // the log has reported that the disk has no space for copies
 }
 
@@ -53,7 +53,8 @@ func (w *writeBehind) init() {
 	w.failed = map[queue.ID]int64{}
 }
 
-// writesBehind reports whether the broker has a working store of its own. A cluster stores every
+// writesBehind reports whether the broker copies the transient messages of durable queues to disk
+// in the background, which it does if it has a working store of its own. A cluster stores every
 // message when it arrives.
 func (k *core) writesBehind() bool { return k.store != nil && k.opts.Store == nil && k.storeErr == nil }
 
@@ -69,8 +70,9 @@ func (w *writeBehind) tick() {
 	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes)+len(w.confirmations) > 0)
 }
 
-// hurryChanges makes the next store batch carry a write, so that it includes the pending removals
-// of stored copies, and those that the memory batch is about to cause.
+// hurryChanges makes the next store batch carry the background write of transient messages, so that
+// it includes the pending removals of their on-disk copies, and those that the memory batch is
+// about to cause.
 func (w *writeBehind) hurryChanges(k *core) {
 	w.due = w.due || len(w.changes)+len(k.memoryBatch.ops) > 0
 }
