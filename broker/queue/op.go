@@ -6,7 +6,7 @@ import "math"
 // one.
 type ID uint32
 
-// Seq is the sequence number of a message in its queue, starting at 1. It is never reused, so a
+// Seq is the sequence number of a message in its queue, starting at 1. A message keeps it, so a
 // released message returns to its original position.
 type Seq uint64
 
