@@ -141,8 +141,8 @@ type outTransfer struct {
 	settled bool
 	owned   bool // parts[0] is not in a read buffer and may be retained
 	own     bool // the message originates at this router
-	// fromOutbox marks a message that the router retains until its queue settles it. Its memory is
-	// therefore accounted for already.
+	// fromOutbox marks a message that is sent from the router's buffer for its queue, instead of on
+	// arrival. That buffer has already accounted for its memory.
 	fromOutbox    bool
 	last          bool // transferStreamStart, transferChunk: the message ends here
 	aborted       bool

@@ -20,8 +20,9 @@ type pathState struct {
 }
 
 // choosePaths selects, from the online paths to a queue's brokers, those on which the client needs
-// a link. For embedded brokers, these are all of them. For an external queue it selects one, by
-// cost, earlier failures and the client's transactions.
+// a link. For embedded brokers, these are all of them. For external brokers it selects one path to
+// each broker's queue, by the client's transactions, earlier failures and cost. A transacted
+// consumer gets only the queues on its coordinator's connection, if there are any.
 func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	if !qb.External {
 		return online
@@ -165,9 +166,10 @@ func (qb *queueBinding) confineTo(coordinator *linkPair) {
 	}
 }
 
-// yieldTo ends the link, once it is idle, unless its broker is among hosts. A consumer's link to an
-// external broker is drained first, and pollShards ends it, because the broker counts a message in
-// flight at the detach as a delivery attempt.
+// yieldTo ends the link, once it is idle, unless its path is among hosts, even if another path
+// leads to the same broker. A consumer's link to an external broker is drained first, and
+// pollShards ends it, because the broker counts a message in flight at the detach as a delivery
+// attempt.
 func (bl *brokerLink) yieldTo(hosts []queuelink.Host) {
 	qb := bl.binding
 	yields := !slices.Contains(hosts, bl.queueHost)

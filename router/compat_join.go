@@ -3,9 +3,9 @@ package router
 // A router of release 0.2.0 exchanges no lists. When such a router or its neighbour starts, it
 // counts directory records to tell whether it has caught up.
 
-// hasExpectedDirectory reports whether this starting router has caught up: it knows as many records
-// of queues and brokers as its neighbours of an older release have announced. A neighbour's count
-// may include names that this router's brokers had before the restart, and may not have any more. A
+// hasExpectedDirectory reports whether this starting router has caught up: it knows as many queue
+// and topic names as its neighbours of an older release have announced. A neighbour's count may
+// include names that this router's brokers had before the restart, and may not have any more. A
 // router with a broker therefore waits only for the addresses of all reachable routers, unless its
 // configuration requires the full wait.
 func (j *joinState) hasExpectedDirectory() bool {

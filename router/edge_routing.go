@@ -77,8 +77,9 @@ func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 }
 
 // refusesUnanswered reports whether an attach is refused when the interior router cannot say
-// whether it is link-routed. It is refused if v, the verdict of the known routes, says that it may
-// be. Transactions on embedded queues need no uplink, so their coordinator stays available.
+// whether it is link-routed. It is refused if the verdict v says that a link route matches it or
+// did so earlier, but not if v is Unknown. Transactions on embedded queues need no uplink, so their
+// coordinator stays available.
 func (e *edge) refusesUnanswered(v edgeproto.Verdict, a *amqp.Attach) bool {
 	mayBeRouted := v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain
 	return mayBeRouted && (a.Coordinator == nil || !e.core.catalog.InUse())

@@ -133,8 +133,9 @@ func (r *Router) AwaitJoin() {
 	}
 }
 
-// directorySize returns the number that this router announces in its open, so that a starting
-// neighbour knows how many queues and topics to wait for; see propDirectorySize.
+// directorySize returns the number of queue and topic names that this router announces in its open.
+// A starting neighbour waits for that many only if it exchanges no lists of names with this router;
+// see propDirectorySize.
 func (r *Router) directorySize() int32 {
 	pending := r.core.join.pendingSize.Load()
 	return cmp.Or(max(r.core.catalog.Size(), pending), pending)

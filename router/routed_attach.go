@@ -413,8 +413,9 @@ func (h *chainHalf) other() *chainHalf {
 	return &h.chain.near
 }
 
-// sendDetach sends the router's detach on one of the two links of a link route. If the peer's
-// attach has not been answered yet, the link is refused instead.
+// sendDetach sends the router's detach on one of the two links of a link route. If h is the link
+// that the peer has attached, and that attach has not been answered yet, the link is refused
+// instead.
 func (h *chainHalf) sendDetach(closed bool, err *amqp.Error) {
 	h.detachSent = true
 	switch x := h.chain; {

@@ -236,8 +236,8 @@ func (t *shardTurn) review(left ...*outLink) {
 }
 
 // noteAcknowledgement records that a consumer has acknowledged a message in the transaction. If its
-// queue has several brokers, the consumer receives only from the current one until the transaction
-// has ended.
+// queue has several embedded brokers, the consumer receives only from the current one until the
+// transaction has ended.
 func (t *transaction) noteAcknowledgement(out *outLink, settled bool) {
 	if !out.usesQueue() {
 		return

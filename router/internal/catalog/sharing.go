@@ -43,8 +43,9 @@ type inference struct {
 }
 
 // checkExternal adds or withdraws this router's External record, which says that something else
-// also serves a queue's name. The record exists while the senders' address has destinations other
-// than the queue's own brokers (QUEUE 4.2).
+// also serves a queue's name. The record depends on whether the senders' address has destinations
+// other than the queue's own brokers (QUEUE 4.2). An unexplained consumer counts only after
+// externalGrace, and never for an exclusive queue.
 func (c *Catalog) checkExternal(name string) {
 	var certain, local, remote bool
 	q := c.names.Resolve(name)

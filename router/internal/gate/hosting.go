@@ -39,8 +39,8 @@ func TrustOf(who Principal) Trust {
 	return Trust{}
 }
 
-// IsConfined reports whether policy limits the edge router in any way, so that its links and the
-// queue names that it advertises must be checked.
+// IsConfined reports whether policy limits the edge router's sources, targets, hosted names or
+// management rights, so that its links and the queue names that it advertises must be checked.
 func (t Trust) IsConfined() bool { return t.confinement != "" }
 
 // Sponsor returns "USER in GROUP" for an edge router that is not trusted to publish its brokers'
