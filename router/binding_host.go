@@ -174,7 +174,7 @@ func (ce clientEnd) useTable(a *addressEntry) {
 	case l.closed || lc.creditStopped:
 		lc.unlock()
 	case in != nil:
-		inFlight := in.unrouted() + in.pending() + owned // counted first, because later arrivals use the new credit
+		inFlight := in.unrouted() + in.pending() + owned // counted first, so that no message is charged twice
 		in.amqp.Allow(0, false)
 		in.amqp.SetFloor(amqp.Opt[amqp.Serial]{})
 		in.resetWindow()

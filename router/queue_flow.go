@@ -274,7 +274,10 @@ func (in *inLink) usedCredit() amqp.Serial {
 
 // unrouted returns how many deliveries have used the sender's credit, but have not been routed yet.
 // They are incomplete, or wait in the connection's reader or in the commit gate.
-func (in *inLink) unrouted() int { return int(in.amqp.Received().Diff(in.usedCredit())) }
+func (in *inLink) unrouted() int {
+	used := in.usedCredit() // read first, so that a concurrent reader cannot make the result negative
+	return int(in.amqp.Received().Diff(used))
+}
 
 // isPaused reports whether a router on the path of a sender's link has paused its producer.
 func (x *brokerFlow) isPaused() bool { return x.offer.Load()&offerDrain != 0 }
