@@ -215,8 +215,9 @@ func (n *node) lineage() directory.Lineage {
 
 // fences reports whether another site's request to hand n over is outdated: the queue directory
 // lists n, or the topic or template that it moves between sites with, with a higher promotion count
-// (epoch) than that site's queue, whose next sequence number is next. The directory must be asked
-// because a recreated queue has lost its predecessor's epoch, which the directory still lists.
+// (epoch) than both the local one and that site's queue, whose next sequence number is next. The
+// directory must be asked because a recreated queue has lost its predecessor's epoch, which the
+// directory still lists.
 func (n *node) fences(k *core, next queue.Seq) bool {
 	d := n.root(k).q.Definition
 	return k.opts.ListedEpoch != nil && d.Role == queue.Live && next >= queue.EpochLength &&

@@ -153,8 +153,8 @@ func (c ConsumerInfo) String() string {
 	return fmt.Sprintf("link %q of container %q, connection %d of router %q, %s", c.Link, c.Container, c.Connection, c.Router, c.User)
 }
 
-// statedClient returns the identity of the client behind a link (its router, connection and link
-// name), as the attaching router states it, for logs and management. It is empty for a direct
+// statedClient returns the identity of the client behind a link (such as its router, connection and
+// link name), as the attaching router states it, for logs and management. It is empty for a direct
 // client, and for the router's own links.
 func (c *conn) statedClient(a *amqp.Attach, forClient bool) queuelink.Client {
 	if forClient {

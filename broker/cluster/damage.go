@@ -38,8 +38,8 @@ func (s *fsm) isIncomplete() bool {
 // mayLackMessages reports whether other members may have messages that this one has quarantined.
 func (m *Member) mayLackMessages() bool { return m.fsm.isIncomplete() && len(m.peers()) > 1 }
 
-// publishedDigests returns the store's recent content hashes (digests), which the members compare
-// to detect a store that differs. A damaged store reports random digests, because damaged members
+// publishedDigests returns the store's recent hashes (see storeDigest), which the members compare
+// to detect a store that differs. A damaged store reports random hashes, because damaged members
 // may all lack the same message and must not outvote an intact member. Status.Damage alone is not
 // enough, because earlier releases ignore it.
 func (s *fsm) publishedDigests() []storeDigest {

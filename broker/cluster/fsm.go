@@ -159,8 +159,8 @@ func (s *fsm) failOn(err error) {
 	}
 }
 
-// A storeDigest is a hash of a store's contents at a Raft log index, for detecting a member whose
-// store differs. Members exchange it as JSON, in Status.Notes.
+// A storeDigest is a hash of a store's queue ids and message sequence numbers at a Raft log index,
+// for detecting a member whose store differs. Members exchange it as JSON, in Status.Notes.
 type storeDigest struct{ Index, Digest uint64 }
 
 func (s *fsm) recentDigests() []storeDigest {
@@ -170,8 +170,8 @@ func (s *fsm) recentDigests() []storeDigest {
 	return nil
 }
 
-// recordDigest checkpoints the store and records a hash of its contents. All members do so at the
-// same log index, so that they can compare their stores.
+// recordDigest checkpoints the store and records a hash of its queue ids and message sequence
+// numbers. All members do so at the same log index, so that they can compare their stores.
 func (s *fsm) recordDigest(index uint64) (err error) {
 	opened, n := s.store.Load(), storeDigest{Index: index}
 	s.storeWrite.begin()

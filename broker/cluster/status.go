@@ -43,7 +43,7 @@ type Status struct {
 	Members   []string          `json:",omitempty"` // member ids in its Raft configuration
 	Addresses map[string]string `json:",omitempty"` // addresses of Members, by id
 	Contact   time.Duration     `json:"-"`          // time since it last heard from a leader; 0 = it is the leader, or never has
-	Notes     []storeDigest     `json:",omitempty"` // the latest hashes of its store's contents, for comparison with the others
+	Notes     []storeDigest     `json:",omitempty"` // the latest hashes of its store's queue ids and sequence numbers, for comparison
 	Full      bool              // its disk is nearly full
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 

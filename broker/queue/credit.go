@@ -42,7 +42,8 @@ type Budget struct {
 type Sender struct {
 	Capacity int64 // bounds the sum of its credit and its unsettled messages
 	// Refusable means that the sender's messages may be refused at a full queue instead of waiting
-	// for space: its link is anonymous, or no other shard has space. See Budget.HardLimit.
+	// for space: the sender is anonymous and, if a router carries its messages to this queue, no
+	// other shard has space. See Budget.HardLimit.
 	Refusable bool
 
 	deliveryCount uint32

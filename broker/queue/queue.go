@@ -101,9 +101,9 @@ func (q *Queue) Stats() Stats {
 // Available returns how many messages are neither acquired by a consumer nor delayed.
 func (q *Queue) Available() int64 { return max(0, q.count-q.stats.Acquired-q.stats.Scheduled) }
 
-// Turnover returns two counts for checking that every message is accounted for: how many have ever
-// entered the queue, including those not committed yet, and how many are being removed but are not
-// committed yet.
+// Turnover returns two counts for checking that every message is accounted for: how many have
+// entered the queue since it was created or loaded, including those not committed yet, and how many
+// are being removed but are not committed yet.
 func (q *Queue) Turnover() (inserted, leaving int64) { return q.inserted, q.leaving }
 
 // Unsettled returns how many of the acquired messages are neither being dequeued nor held by the

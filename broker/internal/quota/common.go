@@ -39,9 +39,10 @@ func (c Common) IsCritical() bool { return c.used > c.limit/8*7 }
 func (c Common) allowance() int64 { return c.limit / 8 / int64(max(c.queues, 32)) }
 
 // Pauses reports whether a queue that holds size bytes must pause its senders to keep the broker
-// within maxMemory. Large queues pause at three quarters of it, and all but the smallest at seven
-// eighths. paused is its current state. midWork says that a client may have to send in order to
-// finish a transaction, or its work on a message.
+// within maxMemory. No queue pauses unless declared queues use more than an eighth of it; see
+// [Common.IsScarce]. Large queues then pause when three quarters are in use, and all but the
+// smallest at seven eighths. paused is its current state. midWork says that a client may have to
+// send in order to finish a transaction, or its work on a message.
 func (c Common) Pauses(size int64, paused, midWork bool) bool {
 	if !c.IsScarce() || size <= c.allowance() {
 		return false
