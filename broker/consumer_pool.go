@@ -255,7 +255,9 @@ type selectorPool struct {
 	members  int    // attached consumers
 	unindex  func() // removes the pool from selectorPools.index
 	hasMasks bool   // the selector can skip messages without their payloads; see [queue.Consumer.Masks]
-	declined bool   // the selector has failed a test against a message since the last wakeLaggards
+	// declined means that the selector has rejected a message, so wakeLaggards must wake an idle
+	// consumer to skip it while its payload is still in memory.
+	declined bool
 }
 
 // laggardInterval is the number of messages between two calls of wakeLaggards, which lets idle

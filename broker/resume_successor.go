@@ -29,7 +29,9 @@ type routerAtNode struct {
 // links. They are tracked so that those of an earlier process can be ended when the router has
 // restarted.
 type routerConsumers struct {
-	process  uint64 // the router's latest known process
+	// process is the start time of the router's latest known run. A consumer with a higher value
+	// shows that the router has restarted.
+	process  uint64
 	bindings map[*binding]struct{}
 }
 

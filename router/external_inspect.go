@@ -38,7 +38,8 @@ var noFinding = finding{node: external.Unknown}
 // probePrefix starts the name of each link with which the router examines a node.
 const probePrefix = "probe."
 
-// maxInspections limits the concurrent inspections on one connection, because each needs a session.
+// maxInspections limits the concurrent queries on one connection to an external broker, such as
+// whether an address is a queue or a topic. Each query needs its own session.
 const maxInspections = 8
 
 // inspect asks the broker what kind of node the autolink's address is, such as a queue or a topic.

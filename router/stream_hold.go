@@ -10,7 +10,8 @@ import (
 // JMS and go-amqp never get another message, and RabbitMQ stores the fragment. So the last router
 // holds such a receiver's copy until it is complete (RT F66a, L38).
 
-// A streamHold says why a stream waits for its last chunk.
+// A streamHold is the reason why the router buffers a whole streamed message before it sends any of
+// it to a receiver that would mishandle an aborted delivery.
 type streamHold uint8
 
 const (

@@ -7,12 +7,15 @@ import (
 // A Subscriber is the link property with what a broker cannot know about the client of a
 // subscription (QUEUE 7.11, 7.12).
 type Subscriber struct {
-	Since   int64 // when the client attached, in Unix nanoseconds; 0 = the link takes no subscription over
-	Grant   Grant
-	Sponsor string // set by a relay, to tell the users of a restricted edge router from all others
-	Copy    bool   // the subscription exists at another broker already
-	Resumes bool   // the client has had this durable subscription through the same link, which therefore replaces no other
-	Stolen  bool   // a later link has taken the subscription over, so this one neither creates nor replaces it
+	Since int64 // when the client attached, in Unix nanoseconds; 0 = the link takes no subscription over
+	Grant Grant
+	// Sponsor keeps the clients of an edge router that policy restricts from taking over the durable
+	// subscriptions of users with the same name elsewhere. The interior router sets it to a hash of
+	// that edge router's user and group.
+	Sponsor string
+	Copy    bool // the subscription exists at another broker already
+	Resumes bool // the client has had this durable subscription through the same link, which therefore replaces no other
+	Stolen  bool // a later link has taken the subscription over, so this one neither creates nor replaces it
 
 	Instance string // tells apart the connections that have claimed one client id (QUEUE 10.1); "" = it has no claim
 }

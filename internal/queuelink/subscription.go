@@ -247,7 +247,8 @@ func TopicTargetInForce(asked *amqp.Target) *amqp.Target {
 	return t
 }
 
-// DurableSource returns the source of an existing durable subscription, without an address.
+// DurableSource returns the AMQP source that describes an existing durable subscription: its
+// durability, filters and capabilities. It leaves the address and the expiry policy unset.
 func DurableSource(selectorText string, noLocal, shared, global bool) *amqp.Source {
 	capabilities := []amqp.Symbol{capTopic}
 	if shared {

@@ -170,8 +170,8 @@ func (t *Templates[T]) matchOpen(name string, accept func(prefix string) bool) s
 	return ""
 }
 
-// PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any
-// other pattern.
+// PrefixOf returns the prefix of a pattern of the form "PREFIX.#", with slashes changed to dots. It
+// reports false if the pattern has another form.
 func PrefixOf(p address.Pattern) (prefix string, ok bool) {
 	return strings.CutSuffix(slashesToDots(string(p)), ".#")
 }

@@ -254,7 +254,9 @@ func (b *Book) queueBounds(user string, t Template) (bounds [2]queueBound) {
 
 // A Level is how much a user or tenant has used of one quota.
 type Level struct {
-	Holder, Tenant string // Holder is named as in [Book.All]; Tenant is a result of queuelink.TenantOf
+	// Holder is the quota's owner: a user's name, or "tenant " followed by Tenant. Tenant is the
+	// quoted address space of the owner's tenant, or "" if it has none.
+	Holder, Tenant string
 	Setting        string
 	Used, Limit    int64
 }

@@ -149,8 +149,9 @@ func (c *Catalog) MayServe(name string) bool {
 	return covered || queuelink.IsTemporary(name)
 }
 
-// QueueAt reports whether an address belongs to an embedded queue or template, and whether it is a
-// queue that should be taking messages now. Any goroutine may call it.
+// QueueAt reports whether an address names a queue or topic of an embedded broker, or matches a
+// template. live means that a broker lists the name itself as accepting messages, even if that
+// broker is unreachable. Any goroutine may call it.
 func (c *Catalog) QueueAt(key address.Key) (embedded, live bool) {
 	if !c.inUse.Load() || key.Class() != address.Mobile {
 		return false, false
