@@ -1,7 +1,8 @@
 package queue
 
 // A Watcher sees each message that becomes available in a queue, so that the caller can wake only
-// the idle consumers that may want it, instead of asking all of them. A queue has at most one.
+// the idle consumers that may want it, instead of asking all of them. Those consumers must be
+// [Consumer.Exhausted]. A queue has at most one Watcher.
 type Watcher struct{ c Consumer }
 
 // Watch returns a watcher for the messages that become available from now on. The caller must close
