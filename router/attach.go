@@ -224,7 +224,7 @@ func (co *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal 
 		lc.unlock()
 	case l.out != nil:
 		if at.key.Class() == address.Edge {
-			l.kind = linkDownlink
+			l.linkType = linkDownlink
 		}
 		co.bindConsumer(lc, l.out, at)
 	case at != nil:
@@ -433,7 +433,7 @@ func (l *link) logLevel(peerErr *amqp.Error) Level {
 		return Debug
 	}
 	if l.isInterRouter() {
-		if peerErr != nil && l.kind == linkControl {
+		if peerErr != nil && l.linkType == linkControl {
 			return Info
 		}
 		return Debug

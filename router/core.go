@@ -252,7 +252,7 @@ func (co *core) handleEvent(ev *event) {
 			c.unlock()
 			co.scheduleFlush(c)
 		}
-		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
+		if ev.err != nil && ev.link.out != nil && ev.link.linkType == linkControl {
 			f := c.peerEvent(LinkRefused, "the peer refused the router link (check that its listener has role inter-router): "+string(ev.err.Condition)+": "+ev.err.Description)
 			f.Link = ev.link.amqp.Name
 			f.Direction = "out"
@@ -285,7 +285,7 @@ func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 	k, blocked := l.counts, l.blocked
 	c.unlock()
 	co.retireLink(l, &k)
-	if said != nil && l.kind != linkControl {
+	if said != nil && l.linkType != linkControl {
 		c.noteDetached(l, said)
 	}
 	if l.hasBinding() {
@@ -306,7 +306,7 @@ func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 		if l.isInterRouter() {
 			co.removeRouterLink(l.out)
 		}
-		if l.kind == linkStream {
+		if l.linkType == linkStream {
 			lc := c.lock()
 			lc.streams.remove(l.out)
 			lc.unlock()

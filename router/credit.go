@@ -89,7 +89,7 @@ func (l *link) noteZeroCredit(credit uint32, now int64) {
 // whatever their outcome (RT E46). On data links it waits until a quarter of the window is owed:
 // each flow wakes the other router, which still has plenty of credit.
 func (cr *connReader) replenishRouterCredit(in *inLink) {
-	if in.kind != linkControl && in.owedCredit < cr.routerCapacity/4 {
+	if in.linkType != linkControl && in.owedCredit < cr.routerCapacity/4 {
 		return
 	}
 	lc := cr.lock()

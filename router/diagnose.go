@@ -166,7 +166,7 @@ func (q *diagnosis) longestBlockedSender(a *addressEntry) *inLink {
 // diagnoseSender returns why the peer of an in-link cannot send, or why its messages are not
 // settled, or nil.
 func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
-	if in.isInterRouter() || in.kind != linkEndpoint {
+	if in.isInterRouter() || in.linkType != linkEndpoint {
 		return nil // a link from another router always has credit
 	}
 	lc := in.conn.lock()
@@ -347,7 +347,7 @@ func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
 // link is not blocked, or only briefly (see minBlockedTime). For a consumer whose queue is
 // unavailable, it returns that reason and 0.
 func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
-	if out.kind == linkControl {
+	if out.linkType == linkControl {
 		return nil, 0
 	}
 	lc := out.conn.lock()

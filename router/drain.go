@@ -146,7 +146,7 @@ type Traffic struct {
 func (r *Router) Traffic() (t Traffic) {
 	for _, c := range r.allConns() {
 		c.lock().forEachLink(func(l *link) {
-			if l.kind != linkControl {
+			if l.linkType != linkControl {
 				t.add(l)
 			}
 		})

@@ -150,7 +150,7 @@ func (e *edge) activate() {
 	downlink := e.attachServiceTermini(ClientSession, amqp.RoleReceiver, &amqp.Source{Address: amqp.Some(co.opts.ID), Capabilities: down}, &amqp.Target{Capabilities: down}, func(p *serviceLink, a *amqp.Attach) {
 		lc := p.link.conn.lock()
 		if in := p.link.in; !in.closed {
-			in.kind = linkEndpoint
+			in.linkType = linkEndpoint
 			lc.startAnonymous(in)
 		}
 		lc.unlock()

@@ -381,7 +381,7 @@ func TestEdgeStreams(t *testing.T) {
 		streams := 0
 		for _, g := range []*rig{s.edge, s.interiors[0]} {
 			for _, l := range g.links() {
-				if l.kind == linkStream {
+				if l.linkType == linkStream {
 					streams++
 				}
 			}

@@ -116,9 +116,9 @@ func (q *ExternalQueue) neededNode() external.Need {
 }
 
 // isSingleWaypoint reports whether each message for the address passes one broker, and then goes to
-// one consumer. cfg may be nil.
-func (cfg *AddressConfig) isSingleWaypoint() bool {
-	return cfg != nil && cfg.Waypoint() && !cfg.Fallback && (cfg.Distribution == Balanced || cfg.Distribution == Closest)
+// one consumer. a may be nil.
+func (a *AddressConfig) isSingleWaypoint() bool {
+	return a != nil && a.Waypoint() && !a.Fallback && (a.Distribution == Balanced || a.Distribution == Closest)
 }
 
 // waypointKey returns the address table's key for the senders (phase 0) or the receivers (phase 1)

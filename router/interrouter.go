@@ -359,17 +359,17 @@ func (co *core) openNeighbour(c *Conn) {
 	if !c.opts.Incoming {
 		lc := c.lock()
 		for i := -1; i < priorities; i++ {
-			kind := linkData
+			typ := linkData
 			if i < 0 {
-				kind = linkControl
+				typ = linkControl
 			}
 			s, err := lc.eng.Begin()
 			if err != nil || lc.dead {
 				break
 			}
 			sess := lc.newSession(s)
-			lc.attachRouterLink(near, sess, amqp.RoleReceiver, kind)
-			lc.attachRouterLink(near, sess, amqp.RoleSender, kind)
+			lc.attachRouterLink(near, sess, amqp.RoleReceiver, typ)
+			lc.attachRouterLink(near, sess, amqp.RoleSender, typ)
 		}
 		lc.unlock()
 	}
@@ -388,9 +388,9 @@ func (co *core) neighbourOf(c *Conn) *neighbour {
 // attachRouterLink attaches one link to another router. It returns the out-link if role is sender,
 // and otherwise nil. near is nil on an edge connection, which gets only outgoing streaming links
 // this way.
-func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
+func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.Role, typ linkType) *outLink {
 	capability := capRouterData
-	if kind == linkControl {
+	if typ == linkControl {
 		capability = capRouter
 	}
 	l := sess.s.NewLink(ownLinkPrefix+RandomName(), role)
@@ -411,9 +411,9 @@ func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp
 	k := lc.r.newLink(sess, l, lc.r.now())
 	// Set the kind explicitly: if the peer has attached fewer data links than there are priorities,
 	// initRouterLink would make this a data link (IR 1.5).
-	if k.out != nil && kind == linkStream {
+	if k.out != nil && typ == linkStream {
 		k.neighbour = near
-		k.kind = kind
+		k.linkType = typ
 		k.priority = defaultPriority
 		sess.s.Express = true
 	} else {
@@ -440,13 +440,13 @@ func (lc *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp
 	in.sess.routerLinks++
 	in.sess.shared.Store(in.sess.routerLinks > 1)
 	in.control = capability == capRouter
-	in.kind = linkStream
+	in.linkType = linkStream
 	switch {
 	case in.control:
-		in.kind = linkControl
+		in.linkType = linkControl
 		in.priority = priorities - 1
 	case n.ins < priorities:
-		in.kind = linkData
+		in.linkType = linkData
 		in.priority = uint32(n.ins)
 		n.ins++
 	default:
@@ -461,14 +461,14 @@ func (lc *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability a
 	out.sess.s.Express = true
 	switch {
 	case capability == capRouter:
-		out.kind = linkControl
+		out.linkType = linkControl
 		out.priority = priorities - 1
 	case n.outs < priorities:
-		out.kind = linkData
+		out.linkType = linkData
 		out.priority = uint32(n.outs)
 		n.outs++
 	default:
-		out.kind = linkStream
+		out.linkType = linkStream
 		out.priority = defaultPriority
 	}
 }
@@ -506,7 +506,7 @@ func (co *core) activateRouterOutLink(out *outLink) {
 		return
 	}
 	near := out.neighbour
-	switch out.kind {
+	switch out.linkType {
 	case linkControl:
 		near.control.Store(out)
 		near.up = true
@@ -528,7 +528,7 @@ func (co *core) activateRouterOutLink(out *outLink) {
 // to the link-state engine.
 func (co *core) removeRouterLink(out *outLink) {
 	near := out.neighbour
-	switch out.kind {
+	switch out.linkType {
 	case linkControl:
 		if near.control.CompareAndSwap(out, nil) && near.up {
 			near.up = false

@@ -45,12 +45,12 @@ func (l *link) leadsToBroker() bool { return l.brokerLink != nil }
 // isOnEdgeConn reports whether the link's connection joins an edge router and its interior router.
 func (in *inLink) isOnEdgeConn() bool { return in.edgeConn != nil }
 
-// A linkKind is a link's type in the inter-router protocol and in management. It is not the kind in
-// the table above: every link is a linkEndpoint, except inter-router links and edge downlinks.
-type linkKind uint8
+// A linkType is a link's type in the inter-router protocol and in management. Every link is a
+// linkEndpoint, except inter-router links and edge downlinks.
+type linkType uint8
 
 const (
-	linkEndpoint linkKind = iota
+	linkEndpoint linkType = iota
 	linkControl
 	linkData
 	linkStream
@@ -58,8 +58,8 @@ const (
 )
 
 // String is the link's type as management shows it (RT 6.1).
-func (k linkKind) String() string {
-	switch k {
+func (t linkType) String() string {
+	switch t {
 	case linkEndpoint:
 		return "endpoint"
 	case linkControl:

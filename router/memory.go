@@ -71,7 +71,7 @@ func (o *outTransfer) memoryRefusal() amqp.Raw {
 // not. While memory is tight, it also records the link's backlog in the sender's lastQueuedOn.
 // Control messages are always queued: they are few, and routing depends on them.
 func (lc *lockedConn) canQueue(o *outTransfer) bool {
-	if !lc.r.budget.Tight() || o.out.kind == linkControl || o.fromOutbox {
+	if !lc.r.budget.Tight() || o.out.linkType == linkControl || o.fromOutbox {
 		return true
 	}
 	if qe := o.out.queueEnd; qe != nil && (qe.consumer || qe.relay || qe.control != nil) { // offerCredit already bounds this link's queue
@@ -234,7 +234,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	lc.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
 			switch out, ok := l.Owner.(*outLink); {
-			case !ok || out.isRouted() || out.kind == linkControl:
+			case !ok || out.isRouted() || out.linkType == linkControl:
 			case out.backlog != nil && out.backlog.Used.Load() <= much:
 				spared += int64(out.queuedBytes)
 			default:

@@ -75,7 +75,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	role := out.conn.opts.Role
 	s.Stuck += k.Stuck
 	switch {
-	case out.kind == linkControl, out.conn.opts.Broker != "", out.carriesLists:
+	case out.linkType == linkControl, out.conn.opts.Broker != "", out.carriesLists:
 		return
 	case out.countsAsTransit():
 		s.Transit += k.Deliveries
@@ -308,11 +308,11 @@ func (k *linkCounts) fillInfo(i *LinkInfo, now int64) {
 func (l *link) info(now int64) LinkInfo {
 	lc := l.conn.lock()
 	defer lc.unlock()
-	i := LinkInfo{ID: l.id, Name: l.amqp.Name, ConnectionID: l.conn.opts.ID, Type: l.kind.String(), Priority: defaultPriority, Up: l.up, Internal: l.isInternal()}
+	i := LinkInfo{ID: l.id, Name: l.amqp.Name, ConnectionID: l.conn.opts.ID, Type: l.linkType.String(), Priority: defaultPriority, Up: l.up, Internal: l.isInternal()}
 	i.EdgeProxy = l.conn.opts.Role == RoleEdge && !l.isBrokerLink()
 	if l.isInterRouter() {
 		i.Priority = l.priority
-	} else if l.kind == linkStream {
+	} else if l.linkType == linkStream {
 		i.Type = linkEndpoint.String()
 	}
 	l.counts.fillInfo(&i, now)

@@ -134,7 +134,7 @@ func (co *core) closeIdleStreamLinks() {
 // markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or
 // unsettled.
 func (lc *lockedConn) markIfIdle(out *outLink) {
-	if out.kind != linkStream || out.pooled.streaming || out.pooled.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
+	if out.linkType != linkStream || out.pooled.streaming || out.pooled.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
 		return
 	}
 	out.pooled.idle = true

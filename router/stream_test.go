@@ -628,9 +628,9 @@ func TestStreamingLinkReturns(t *testing.T) {
 			out := r.out()
 			near := &neighbour{c: b.c}
 			b.c.remote.Store(&remotePeer{offersStreamLinks: true})
-			out.kind, out.neighbour = linkStream, near // as on a connection to another router
+			out.linkType, out.neighbour = linkStream, near // as on a connection to another router
 			out.conn.locked.markIfIdle(out)
-			defer func() { out.kind, out.neighbour = linkEndpoint, nil }()
+			defer func() { out.linkType, out.neighbour = linkEndpoint, nil }()
 			x := s.start(&amqp.OutDelivery{})
 			x.more(bigMessage(200000))
 			g.run()

@@ -192,8 +192,8 @@ func (w *waypoints) isMissing(a *addressEntry) bool {
 // changesRouting reports whether an address configuration differs from the defaults in
 // distribution, phases or fallback, or has a pattern, which may equal the pattern of a waypoint's
 // own configuration.
-func (cfg *AddressConfig) changesRouting() bool {
-	return cfg.Distribution != Balanced || cfg.IngressPhase != 0 || cfg.EgressPhase != 0 || cfg.Fallback || cfg.Pattern != ""
+func (a *AddressConfig) changesRouting() bool {
+	return a.Distribution != Balanced || a.IngressPhase != 0 || a.EgressPhase != 0 || a.Fallback || a.Pattern != ""
 }
 
 // RequestWaypointsUnder requests the waypoints (autolinks and address configuration) of this
