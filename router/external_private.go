@@ -55,6 +55,18 @@ func (lc *lockedConn) privateSession(near *session, sends, isolated bool) (*sess
 	return lc.pairedSession(near, forConsumers)
 }
 
+// warnIfOnlyQueue logs, once, that a sender publishes to an address that the broker has only as a
+// queue. The autolink may have created that queue itself, and no subscriber gets the messages
+// (QUEUE 12.1).
+func (s *ExternalShard) warnIfOnlyQueue() {
+	if !s.probed.onlyQueue || s.warnedOfQueue {
+		return
+	}
+	s.warnedOfQueue = true
+	s.q.core.logf("ROUTER_CORE", Warning, "[C%d] A sender takes %q for a topic, but the broker has a queue there, so no subscriber gets its messages. "+
+		"If the address is meant to be a topic, set 'capability: topic' on its autolinks", s.conn.opts.ID, s.q.name())
+}
+
 // attachPrivate attaches one client's own link to the external broker's queue. It translates a, the
 // attach that routers pass on, into the form that this broker needs.
 func (s *ExternalShard) attachPrivate(bl *brokerLink, a *amqp.Attach) (*Link, *amqp.Error) {
@@ -70,6 +82,9 @@ func (s *ExternalShard) attachPrivate(bl *brokerLink, a *amqp.Attach) (*Link, *a
 	}
 	onward.Name = privateLinkPrefix + RandomName()
 	terms := queuelink.ParsePrivateTerms(a.Properties)
+	if terms.Publishes {
+		s.warnIfOnlyQueue()
+	}
 	onward.Properties = queuelink.PrivateTerms{Priorities: terms.Priorities}.AddTo(nil)
 	session := func(lc *lockedConn) (*session, error) {
 		return lc.privateSession(bl.binding.client.sess, s.q.forSenders(), terms.Isolated)

@@ -27,6 +27,8 @@ type ExternalShard struct {
 	links     int            // the number of per-client links to the broker
 	closed    bool
 
+	warnedOfQueue bool // the log has reported a sender that takes the broker's queue for a topic
+
 	refusal *amqp.Error // the broker's refusal of a client's link; none is attached until a probe succeeds
 	recheck *Timer
 	watch   queueWatch

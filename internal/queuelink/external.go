@@ -113,15 +113,20 @@ func CutConnection(properties amqp.Raw) (Host, amqp.Raw) {
 // a single client to an external broker's queue.
 type PrivateTerms struct {
 	Isolated   bool     // the sender needs a session of its own, because one of its messages may end that session (QUEUE 12.8)
+	Publishes  bool     // the sender takes the address for a topic
 	Priorities amqp.Map // the consumer's link properties that state its priority
 }
 
-const propertyIsolated amqp.Symbol = "qd.isolated"
+const (
+	propertyIsolated  amqp.Symbol = "qd.isolated"
+	propertyPublishes amqp.Symbol = "qd.publishes"
+)
 
 // ParsePrivateTerms reads link properties. Of the priorities, it keeps the integers under the keys
 // of Artemis and RabbitMQ.
 func ParsePrivateTerms(properties amqp.Raw) (terms PrivateTerms) {
 	terms.Isolated = !Lookup(properties, propertyIsolated).IsNull()
+	terms.Publishes = !Lookup(properties, propertyPublishes).IsNull()
 	for _, key := range []amqp.Symbol{"priority", "rabbitmq:priority"} {
 		switch value, _ := Lookup(properties, key).Value(); value.(type) {
 		case int8, int16, int32, int64, uint8, uint16, uint32, uint64:
@@ -135,6 +140,9 @@ func ParsePrivateTerms(properties amqp.Raw) (terms PrivateTerms) {
 func (terms PrivateTerms) AddTo(properties amqp.Raw) amqp.Raw {
 	if terms.Isolated {
 		properties = withProperty(properties, propertyIsolated, true)
+	}
+	if terms.Publishes {
+		properties = withProperty(properties, propertyPublishes, true)
 	}
 	for _, priority := range terms.Priorities {
 		properties = withProperty(properties, priority.Key.(amqp.Symbol), priority.Value)

@@ -76,6 +76,9 @@ func (l *link) findNode(address string, capabilities amqp.Raw, durable uint32) (
 	}
 	l.node = b.node(address)
 	l.node.stats.Attaches++
+	if b.CreatesTopics && l.consumes && !l.node.Topic && capabilities.HasSymbol("topic") {
+		return &amqp.Error{Condition: amqp.ErrCondIllegalState, Description: "the address is not configured for topic support"}
+	}
 	return l.node.refusalOf(l.consumes, asksForQueue)
 }
 

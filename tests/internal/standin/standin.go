@@ -31,7 +31,7 @@ type Options struct {
 	Sessions      uint16 // the most of one connection; 0 = no limit
 	Port          int
 	Product       string
-	CreatesTopics bool     // a missing node becomes a topic, unless the attach has the capability queue
+	CreatesTopics bool     // a missing node becomes a topic, unless the attach has the capability queue; a queue refuses subscribers
 	Defaults      Settings // of new nodes
 }
 

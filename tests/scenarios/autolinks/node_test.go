@@ -58,6 +58,32 @@ func TestWhichNodeAnAutoLinkCreates(t *testing.T) {
 	}
 }
 
+// An autolink without a capability creates a queue, which a publisher and its subscribers do not expect.
+func TestPublisherAtACreatedQueueIsReported(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		autoLink Attributes
+		sender   amqp.Symbol
+		warnings int
+	}{
+		"publisher":            {nil, "topic", 1},
+		"sender":               {nil, "queue", 0},
+		"publisher at a topic": {Attributes{"capability": "topic"}, "topic", 0},
+	} {
+		forWays(t, name, ways, func(n *network) {
+			b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.Artemis, CreatesTopics: true})
+			n.start()
+			n.far.AddSection(BrokerConnector(b.Name, b.Port, nil))
+			n.far.AddSection(AutoLink(jobs, b.Name, "out", c.autoLink))
+			n.far.Agent(n).Await("router.config.autoLink", b.Name+".out", Attributes{"operStatus": "active"})
+			for range 2 {
+				n.expectAccepted(send(n.sender(Named, WithCapability(c.sender)), 0, 1))
+			}
+			n.expect("warnings", strings.Count(fmt.Sprint(n.far.Process.Log()), "set 'capability: topic'"), c.warnings)
+		})
+	}
+}
+
 func TestAutoLinkOffersRejection(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"shared", "queue"} {
