@@ -35,7 +35,6 @@ type batch struct {
 	scratch           connWork
 	retained          []retainedBuffer
 	congestion        congestion
-	backlog           backlogUse
 	probe             message // the start of a message that may become a stream
 
 	// detachPending reports that a link has detached in a session with routed links and the core
@@ -222,7 +221,6 @@ func (b *batch) release() {
 	b.used = 0
 	b.detachPending = false
 	b.congestion = congestion{}
-	b.backlog = backlogUse{}
 	clear(b.workIndex)
 	b.arena = b.arena[:0]
 	batchPool.Put(b)

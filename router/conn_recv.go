@@ -36,7 +36,6 @@ type connReader struct {
 	sparePartial *partialDelivery
 	inflater     *deflate.Reader // decompresses the input; nil until the peer sends a compressed block
 
-	backlog        backlogUse // the sender for which the reader may have to wait (memory_wait.go)
 	lastAttachTurn *attachTurn
 	congestedBytes int // output that this reader has added to congested connections since it last waited
 
@@ -90,7 +89,6 @@ const emptyFrameSize = 8
 // error the caller must stop reading; the router sends any close frame and then closes the socket.
 func (c *Conn) Input(buf []byte) (n int, err error) {
 	if !c.opts.Role.OfRouters() {
-		c.reader.awaitMemory()
 		return c.inputFrames(buf)
 	}
 	n, err = c.inputFromRouter(buf)
@@ -113,7 +111,6 @@ func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 	c.parsing.Store(false)
 	c.reader.runBatch()
 	c.reader.releaseRetained()
-	c.reader.rememberBacklog()
 	if len(c.reader.b.links) > 0 {
 		c.reader.renewWindows()
 	}
@@ -141,6 +138,7 @@ func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 // that the core's replies share the same writes. It loops because running the batch can add events,
 // which the core must see only after that work.
 func (cr *connReader) runBatch() {
+	cr.awaitMemory()
 	if slices.ContainsFunc(cr.b.events, cr.mayDetachProxy) && cr.b.hasWork() {
 		cr.b.run()
 	}
@@ -218,7 +216,7 @@ func (fh frameHandler) Unlock() { fh.mu.Unlock() }
 func (fh frameHandler) Flush() {
 	fh.reader.routeBuffered()
 	if fh.reader.b.hasWork() {
-		fh.reader.b.run()
+		fh.reader.deliver()
 	}
 }
 
@@ -230,7 +228,7 @@ func (fh frameHandler) Follow(*amqp.Session) {
 		fh.reader.routeBuffered()
 	}
 	if b.detachPending {
-		b.run() // work from before the detach goes first
+		fh.reader.deliver() // work from before the detach goes first
 		if len(b.events) > 0 {
 			fh.reader.runBatch()
 		}
@@ -362,6 +360,7 @@ func (cr *connReader) routeBuffered() {
 		}
 	}
 	for _, in := range b.links {
+		cr.beginFlight(in)
 		in.inRead = 0
 		in.runLeft = 0
 		in.balanced = 0
@@ -435,6 +434,7 @@ func (lc *lockedConn) registerDelivery(m *message, b *batch) {
 	if m.span != nil {
 		lc.attachSpan(d, m.span)
 	}
+	d.kib = m.countLarge()
 	in.counts.Unsettled++
 	in.sess.inDispositionCache.invalidate(d.id)
 	in.sess.in.Put(d.id, d)

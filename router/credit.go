@@ -204,7 +204,7 @@ func (w *waitingLinks) remove(in *inLink) {
 // congested reports whether memory is scarce and the link's messages would only add to a large
 // backlog, at this router or beyond it. The link's connection must be locked.
 func (in *inLink) congested() bool {
-	if in.window.flight.Pressure(&in.conn.r.budget, 0) != budget.NoPressure {
+	if in.window.flight.WithholdsCredit(&in.conn.r.budget) {
 		return true
 	}
 	if !in.conn.r.budget.Tight() {
@@ -278,7 +278,7 @@ func (in *inLink) standing() budget.Standing { return in.conn.r.budget.StandingO
 // Its window therefore does not grow while its user is over the quota for such messages.
 func (in *inLink) ration() uint32 {
 	all, n := &in.conn.r.budget, in.credit.Pending()
-	if all.Tight() || all.FlightsTight() {
+	if in.conn.r.isMemoryShort() {
 		n = min(n, in.creditPortion(), in.window.MessagesIn(all.Share()/16))
 	}
 	if !in.toQueues {

@@ -146,6 +146,9 @@ func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 			s = cr.newStream(l, p)
 		}
 		m.in.window.noteCopyTo(l.out.conn, creditTo.isSet() && l.a.hasOneConsumerPerMessage())
+		if creditTo.isSet() {
+			creditTo.kib = m.countLarge()
+		}
 		cr.r.sendCopy(l, s, creditTo, cr.b)
 		creditTo = creditHold{}
 	}

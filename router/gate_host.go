@@ -179,7 +179,7 @@ func (cr *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 // (CFG P22, RT F68).
 func (cr *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
 	cr.routeBuffered() // forward the earlier messages of this read first
-	cr.b.run()
+	cr.deliver()
 	p := cr.remote.Load()
 	p.denials.count(deniedMessages)
 	cr.disallowed = &Disallowed{errOversized, fmt.Sprintf("maxMessageSize %d of %s", in.sizeLimit, p.rights.Group), p.container}

@@ -437,8 +437,7 @@ func (lc *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp
 	in.fromRouter = true
 	in.neighbour = n
 	in.sess.s.Express = true
-	in.sess.routerLinks++
-	in.sess.shared.Store(in.sess.routerLinks > 1)
+	in.sess.shared.Store(in.sess.inLinks.Load() > 1)
 	in.control = capability == capRouter
 	in.linkType = linkStream
 	switch {

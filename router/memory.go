@@ -85,40 +85,61 @@ func (o *outTransfer) memoryRefusal() amqp.Raw {
 	return amqp.StateReleased
 }
 
-// canQueue reports whether there is memory to queue a message for the peer, and counts a refusal if
-// not. While memory is tight, it also records the link's backlog in the sender's lastQueuedOn, and
-// in b if the sender may have to wait for it. Control messages are always queued: they are few,
-// and routing depends on them.
+// sender returns the link on which the message has arrived, or nil if that is unknown.
+func (o *outTransfer) sender() *inLink {
+	switch {
+	case o.stream != nil:
+		return o.stream.from
+	case o.copy != nil:
+		return o.copy.d.in
+	}
+	return o.creditTo.in
+}
+
+// isMulticast reports whether o is one of the copies for all consumers of an address.
+func (o *outTransfer) isMulticast() bool {
+	return (o.stream != nil && o.stream.multicast) || (o.address != nil && !o.address.hasOneConsumerPerMessage())
+}
+
+// needsMemory reports whether only messageMemory limits how much may wait with o on its link. Control
+// messages are always queued: they are few, and routing depends on them.
+func (o *outTransfer) needsMemory() bool {
+	if o.out.passesCredit() { // the receiver's credit bounds the number of messages, but not their size
+		return o.stream != nil && o.stream.from.sess.streams.backlog.Load() > outputHighWater
+	}
+	qe := o.out.queueEnd
+	isBounded := o.stream == nil && qe != nil && (qe.consumer || qe.relay || qe.control != nil) // by offerCredit
+	return !isBounded && o.out.linkType != linkControl && !o.fromOutbox
+}
+
+// canQueue reports whether there is memory to queue a whole message for the peer, and counts a
+// refusal if not. While memory is tight, it also records the link's backlog in the sender's
+// lastQueuedOn.
 func (lc *lockedConn) canQueue(o *outTransfer, b *batch) bool {
-	if !lc.r.budget.Tight() || o.out.linkType == linkControl || o.fromOutbox {
+	if !lc.r.budget.Tight() || !o.needsMemory() {
 		return true
 	}
-	if qe := o.out.queueEnd; qe != nil && (qe.consumer || qe.relay || qe.control != nil) { // offerCredit already bounds this link's queue
-		return true
-	}
-	in := o.creditTo.in
-	if o.copy != nil {
-		in = o.copy.d.in
-	}
+	in := o.sender()
 	account := lc.backlogOf(o.out)
 	if in != nil {
 		in.lastQueuedOn.Store(account)
 	}
-	drains := in != nil && lc.drains(o, b.now)
+	drains := in != nil && !o.isMulticast() && !lc.hasStopped(o.out, b.now)
 	if !account.Admits(o.size(), drains) {
 		lc.r.countMemoryRefusal()
 		return false
 	}
-	if drains && account.OverShare() {
-		b.backlog = backlogUse{in: in, out: o.out}
+	if drains {
+		lc.noteBacklog(o.out)
 	}
 	return true
 }
 
 // memoryPressure is the state of the timer goroutine's work while memory is scarce.
 type memoryPressure struct {
-	due     atomic.Bool   // the timer goroutine has work to do
-	refused atomic.Uint64 // messages refused for lack of memory
+	due      atomic.Bool             // the timer goroutine has work to do
+	refused  atomic.Uint64           // messages refused for lack of memory
+	fullLink atomic.Pointer[outLink] // the latest link of noteBacklog, or nil
 
 	mu         sync.Mutex       // guards the next three fields; taken after a connection's mutex
 	paused     []memoryWait     // the readers that wait for memory, in order

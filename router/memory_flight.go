@@ -1,31 +1,32 @@
 package router
 
 import (
+	"math"
 	"time"
 
 	"qdrouter/internal/base/bufpool"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/slowconsumer"
 )
 
 // This file keeps each sender's [budget.Flight] up to date: the bytes that it has in flight through
 // other routers (RT F94b).
 
 // updateFlight counts the bytes of the link's messages that hold credit, if they go to other
-// routers. hasMoved reports whether one of them has just ended. The latest message does not count,
-// because it may be incomplete, and its sender must be able to finish it.
+// routers. hasMoved reports whether one of them has just ended. A message that is incomplete or
+// waits in the reader does not count, because no outcome could end its wait.
 func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	w, a := &in.window, in.addr.Load()
-	isCounted := w.onward && in.usesAccount() && (a == nil || a.hasOneConsumerPerMessage())
+	isCounted := in.countsFlight()
 	if !isCounted && w.flight.IsEmpty() {
 		return
 	}
 	state := budget.FlightState{HasMoved: hasMoved, Now: lc.r.now()}
 	if isCounted {
-		each := int(w.BytesOf(1))
-		if each > bufpool.Min {
-			each = bufpool.Capacity(each) // what the message takes where it waits
+		each := queuedSize(int(w.BytesOf(1)))
+		if count := in.held() - w.heldBack.messages - int(oneIf(in.amqp.IsArriving())); count > 0 {
+			state.Bytes = max(int64(each)*int64(count), int64(w.largeKiB.Load())<<10-int64(w.heldBack.bytes))
 		}
-		state.Bytes = int64(each) * int64(max(in.held()-1, 0))
 	}
 	if a != nil {
 		state.AddressMovedAt = a.movedAt.Load()
@@ -39,6 +40,84 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	}
 }
 
+// queuedSize returns the memory that a message of size bytes takes where it waits.
+func queuedSize(size int) int {
+	if size > bufpool.Min {
+		return bufpool.Capacity(size)
+	}
+	return size
+}
+
+// minLargeSize is the size in bytes from which an anonymous sender's message is counted by its own size.
+const minLargeSize = 2 << 10
+
+// countLarge adds an anonymous sender's large message to that sender's largeKiB, and returns the KiB
+// to give to [inLink.uncountLarge] when the message no longer holds credit. The mean size cannot tell
+// what such a sender has in flight: its small messages may all end at once, while its large ones wait.
+func (m *message) countLarge() (kib uint16) {
+	in, size := m.in, len(m.payload)
+	if size < minLargeSize || !in.anonymous || in.fromRouter {
+		return 0
+	}
+	if m.incomplete {
+		size = max(size, in.window.lastStreamSize)
+	}
+	kib = uint16(min(queuedSize(size)>>10, math.MaxUint16))
+	in.window.largeKiB.Add(int32(kib))
+	return kib
+}
+
+// uncountLarge takes a message's KiB off the sender's largeKiB, and sets them to 0.
+func (in *inLink) uncountLarge(kib *uint16) {
+	if *kib != 0 {
+		in.window.largeKiB.Add(-int32(*kib))
+		*kib = 0
+	}
+}
+
+// countsFlight reports whether the sender has sent to other routers, and is not exempt from RT F94b.
+// The link's connection must be locked.
+func (in *inLink) countsFlight() bool {
+	a := in.addr.Load()
+	return in.window.onward && in.usesAccount() && (a == nil || a.hasOneConsumerPerMessage())
+}
+
+// beginFlight starts to count the sender's flight, if its first messages to another router have just
+// been routed.
+func (cr *connReader) beginFlight(in *inLink) {
+	if w := &in.window; w.sentOnward && !w.onward {
+		lc := cr.lock()
+		w.onward = true
+		lc.updateFlight(in, false)
+		lc.unlock()
+	}
+}
+
+// holdBack takes the messages of paths out of their senders' flights if sign is 1, and puts them back
+// if it is -1.
+func (cr *connReader) holdBack(paths []path, sign int) {
+	for _, p := range paths {
+		if p.isOnward {
+			lc := cr.lock()
+			p.in.window.onward = true
+			p.in.window.heldBack.messages += sign * p.messages
+			p.in.window.heldBack.bytes += sign * queuedSize(p.bytes)
+			lc.updateFlight(p.in, false)
+			lc.unlock()
+		}
+	}
+}
+
+// hasFullFlight reports whether the sender must wait before it adds n bytes to its flight, if other
+// clients add ahead bytes first. A client that is receiving is spared: its messages may be waiting
+// for its own outcomes, as requests wait for those of their replies. No connection may be locked.
+func (in *inLink) hasFullFlight(n, ahead int, now int64) bool {
+	lc := in.conn.lock()
+	defer lc.unlock()
+	isReceiving := lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
+	return in.countsFlight() && !isReceiving && in.window.flight.Pauses(&lc.r.budget, int64(n), int64(ahead))
+}
+
 // movedAtStep is the precision of addressEntry.movedAt, in nanoseconds. All senders of an address
 // share that field, so they write it rarely.
 const movedAtStep = int64(100 * time.Millisecond)
@@ -46,6 +125,7 @@ const movedAtStep = int64(100 * time.Millisecond)
 // noteStreamEnd counts a complete streamed message of size bytes towards its sender's window and
 // flight, as routeBuffered does for other messages.
 func (cr *connReader) noteStreamEnd(in *inLink, size int) {
+	in.window.lastStreamSize = size
 	if in.fromRouter || in.isRouted() || !in.window.sentOnward {
 		return
 	}

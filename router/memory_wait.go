@@ -1,156 +1,195 @@
 package router
 
 import (
+	"slices"
 	"time"
 
-	"qdrouter/router/internal/budget"
-	"qdrouter/router/internal/slowconsumer"
+	"qdrouter/amqp"
 )
 
 // Credit counts messages and cannot be revoked, so a client may send more bytes within its credit
-// than the router can hold. The router then stops reading that client until there is memory, and
-// TCP holds the rest back. Package budget decides when (RT F94a, F94b). Other routers and brokers
-// are never paused, because each of their connections serves many clients.
+// than the router can hold. The client's reader then waits with the bytes that it has just read,
+// before they take memory, and TCP holds the rest back. It waits while the path of those bytes is
+// full (memory_path.go), unless a consumer needs the rest of one of the client's messages. Nothing
+// is remembered from one read to the next (RT F94a, F94b).
+//
+// Other routers and brokers are never paused, because each of their connections serves many clients.
 
-// A backlogUse records that a sender's messages wait in a large backlog while memory is short. The
-// sender's reader checks it before each read.
-type backlogUse struct {
-	in      *inLink  // the sender; nil for a streamed message, until its read has ended
-	streams *session // the sender's session if the message is streamed, and otherwise nil
-	out     *outLink // the link with the backlog; nil if the backlog is beyond this router
-
-	deliveries  uint64 // how many messages the sender had sent by then
-	isStreaming bool   // the sender is in the middle of a streamed message; set by awaitMemory
-}
-
-// A memoryWait is a client's reader that is paused for lack of memory.
+// A memoryWait is a client's reader that is about to add to the router's memory.
 type memoryWait struct {
-	backlogUse
-	over chan struct{}
+	paths   []path
+	streams []*stream // the copies of the client's messages that are still arriving
+	over    chan struct{}
 }
 
-// drains reports whether the copy o would wait for a single consumer, or for a path, that is taking
-// messages.
-func (lc *lockedConn) drains(o *outTransfer, now int64) bool {
-	isMulticast := o.address != nil && !o.address.hasOneConsumerPerMessage()
-	return !isMulticast && !lc.hasStopped(o.out, now)
+// hasFullPath reports whether one of the paths is full, if other clients add ahead bytes first. No
+// connection may be locked.
+func (w *memoryWait) hasFullPath(ahead int, now int64) bool {
+	return slices.ContainsFunc(w.paths, func(p path) bool { return p.isFull(ahead, now) })
 }
 
-// hasStopped reports whether a link has been unable to send for so long that its senders no longer
-// wait for it. The time for which the consumer itself is paused counts, so that clients that are
-// paused for each other continue.
-func (lc *lockedConn) hasStopped(out *outLink, now int64) bool {
-	switch {
-	case out.closed || out.isHalted():
-		return true
-	case out.rateLimited.Load():
-		return false
-	case out.noCreditSince != 0 && (out.queue.n == 0 || !out.queue.at(0).started):
-		return now-out.noCreditSince-lc.networkPatience() >= slowconsumer.AbandonAfter
-	case out.stall.blockedAt != 0:
-		return now-lc.blockedSince(out) >= slowconsumer.AbandonAfter
-	}
-	return out.queue.n > 0 && out.queue.at(0).stream != nil // the link waits for the rest of a message
+// isAwaited reports whether a link can send nothing until the reader continues. No connection may be
+// locked.
+func (w *memoryWait) isAwaited() bool { return slices.ContainsFunc(w.streams, (*stream).isAwaited) }
+
+// isMemoryShort reports whether senders may have to be slowed for the memory of this router, or of
+// the routers that follow.
+func (r *Router) isMemoryShort() bool { return r.budget.Tight() || r.budget.FlightsTight() }
+
+// mayWaitForMemory reports whether the peer is a client, and memory is short.
+func (cr *connReader) mayWaitForMemory() bool {
+	return cr.opts.Role == RoleNormal && cr.r.isMemoryShort()
 }
 
-// noteStreamBacklog records in b that a streamed message adds to a large backlog.
-func (lc *lockedConn) noteStreamBacklog(s *stream, b *batch) {
-	if !s.multicast && lc.backlogOf(s.out).OverShare() {
-		b.backlog = backlogUse{streams: s.source, out: s.out}
-	}
+// deliver runs the reader's batch, once there is space for the messages in it.
+func (cr *connReader) deliver() {
+	cr.awaitMemory()
+	cr.b.run()
 }
 
-// rememberBacklog records, at the end of a client's read, the sender for which its next reads may
-// have to wait. A client does not wait for its own consumers, whose credit the router would not
-// read meanwhile.
-func (cr *connReader) rememberBacklog() {
-	use, all := cr.b.backlog, &cr.r.budget
-	cr.b.backlog = backlogUse{}
-	if cr.opts.Role != RoleNormal || !(all.Tight() || all.FlightsTight()) {
-		cr.backlog = backlogUse{}
+// awaitMemory blocks a client's reader until there is space for the transfers in its batch.
+func (cr *connReader) awaitMemory() {
+	if !cr.mayWaitForMemory() {
 		return
 	}
-	defer cr.lock().unlock()
-	for _, in := range cr.b.links {
-		switch {
-		case (in == use.in || in.sess == use.streams) && use.out.conn != cr.Conn:
-			cr.backlog = backlogUse{in: in, streams: use.streams, out: use.out, deliveries: in.counts.Deliveries}
-			return
-		case in == cr.backlog.in && in.counts.Deliveries == cr.backlog.deliveries: // its next message is incomplete
-		case in == cr.backlog.in, in.window.flight.Pressure(all, 0) != budget.NoPressure:
-			cr.backlog = backlogUse{in: in}
+	var paths []path
+	owned := 0
+	for _, i := range cr.b.pending {
+		transfers := cr.b.work[i].transfers
+		for j := range transfers {
+			paths = cr.addPath(paths, &transfers[j])
+			if transfers[j].owned {
+				owned += transfers[j].size()
+			}
 		}
 	}
+	cr.holdBack(paths, 1)
+	cr.awaitPaths(paths, owned)
+	cr.holdBack(paths, -1)
 }
 
-// mustWait reports whether the sender's client must not be read, if other clients add ahead bytes
-// first. No connection may be locked.
-func (u backlogUse) mustWait(ahead, now int64) bool {
-	in := u.in
-	lc := in.conn.lock()
-	isOpen := !in.closed && !lc.dead && !lc.isEnding()
-	isHeavy := in.window.BytesOf(in.held()) > smallReadSize // otherwise other senders have caused the backlog
-	if u.streams != nil {
-		isHeavy = u.streams.streams.backlog.Load() > outputHighWater // enough to keep the link busy meanwhile
+// addPath adds the transfer o to paths, if it is the client's message to a single consumer. A client
+// does not wait for its own consumers, whose credit the router would not read meanwhile.
+func (cr *connReader) addPath(paths []path, o *outTransfer) []path {
+	in, out := o.sender(), o.out
+	if in == nil || in.conn != cr.Conn || out.conn == cr.Conn || o.isMulticast() {
+		return paths
 	}
-	// The messages of a client that is receiving may be waiting for its own outcomes, as requests
-	// wait for those of their replies. A pause within a streamed message would block its consumer.
-	isReceiving := lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
-	mayPauseForFlight := !isReceiving && !u.isStreaming
-	hasTooMuchInFlight := mayPauseForFlight && in.window.flight.Pressure(&lc.r.budget, ahead) == budget.PauseReads
-	lc.unlock()
-	if !isOpen || hasTooMuchInFlight || !isHeavy || u.out == nil {
-		return isOpen && hasTooMuchInFlight
+	if last := len(paths) - 1; last < 0 || paths[last].in != in || paths[last].out != out {
+		paths = append(paths, path{in: in, out: out})
 	}
-	lc = u.out.conn.lock()
-	defer lc.unlock()
-	return u.out.queue.n > 0 && !lc.hasStopped(u.out, now) && !lc.backlogOf(u.out).Fits(int(ahead)+smallReadSize)
+	p := &paths[len(paths)-1]
+	p.bytes += o.size()
+	p.messages += int(oneIf(o.kind == transferWhole))
+	p.isOnward = p.isOnward || (o.kind != transferChunk && out.conn.opts.Role.OfRouters())
+	p.isLocal = p.isLocal || o.needsMemory()
+	return paths
 }
 
-// awaitMemory blocks a client's reader, before it handles a read, while its sender must wait.
-func (cr *connReader) awaitMemory() {
-	use := cr.backlog
-	if use.in == nil {
+// awaitBuffer blocks a client's reader until there is space to add n bytes to the buffer of the
+// sender's incomplete message, if a backlog is freeing memory. A sender that would add to a large
+// backlog waits as that backlog's senders do. Any other waits only for the last of the memory.
+func (cr *connReader) awaitBuffer(in *inLink, n int) {
+	out := cr.r.memory.fullLink.Load()
+	if out == nil || out.conn == cr.Conn || !cr.mayWaitForMemory() {
 		return
 	}
-	use.isStreaming = use.in.partial != nil && use.in.partial.copies != nil
-	if !use.mustWait(0, cr.b.now) {
+	p := path{in: in, out: out, bytes: n, isLocal: true, buffer: cr.account.Sibling()}
+	cr.lock()
+	isCongested := in.congested()
+	cr.unlock()
+	if isCongested {
+		p.buffer = out.conn.lock().backlogOf(out)
+		out.conn.unlock()
+	}
+	cr.awaitPaths([]path{p}, 0)
+}
+
+// awaitPaths blocks the reader while one of the paths is full. owned is the size of the messages
+// that the reader holds outside its read buffer, and that are not charged yet.
+func (cr *connReader) awaitPaths(paths []path, owned int) {
+	w := memoryWait{paths: paths}
+	if !w.hasFullPath(0, cr.b.now) {
 		return
 	}
-	if s := use.in.sess; !s.unlimitedWindow && cr.remote.Load().traits.ClosesWithoutFlush {
-		cr.liftWindow(s) // the client can then write all its messages before it closes
-		cr.b.run()
+	if w.streams = cr.arrivingStreams(); w.isAwaited() {
+		return
 	}
-	w, m := memoryWait{use, make(chan struct{})}, &cr.r.memory
+	cr.prepareClientForPause(paths)
+
+	// The client cannot free what its reader holds, so that must not count as its own backlog, which
+	// could be reclaimed.
+	held := cr.account.Sibling()
+	held.Charge(owned + cr.partialBytes)
+	cr.account.Charge(-cr.partialBytes)
+	w.over = make(chan struct{})
+	m := &cr.r.memory
 	m.mu.Lock()
 	m.paused = append(m.paused, w)
 	m.mu.Unlock()
 	cr.r.requestMemoryCheck()
 	cr.r.timers.wakeLoop() // the next check may have been a second away
 	cr.pause(func() { <-w.over })
+	held.Charge(-owned - cr.partialBytes)
+	cr.account.Charge(cr.partialBytes)
 }
 
-// wakeReaders ends the waits of as many paused readers, in order, as there is memory for one more
-// read each.
+// arrivingStreams returns the copies of the client's streamed messages that are incomplete.
+func (cr *connReader) arrivingStreams() (streams []*stream) {
+	lc := cr.lock()
+	defer lc.unlock()
+	lc.eng.Sessions(func(s *amqp.Session) {
+		if sess, ok := s.Owner.(*session); ok {
+			sess.partials.All(func(_ amqp.Serial, p *partialDelivery) bool {
+				streams = append(streams, p.copies...)
+				return true
+			})
+		}
+	})
+	return streams
+}
+
+// prepareClientForPause lifts the session windows of a client whose close would discard the
+// messages that wait for a window. The client can then write all its messages before it closes.
+func (cr *connReader) prepareClientForPause(paths []path) {
+	if !cr.remote.Load().traits.ClosesWithoutFlush {
+		return
+	}
+	for _, p := range paths {
+		if !p.in.sess.unlimitedWindow {
+			cr.liftWindow(p.in.sess)
+		}
+	}
+	b := cr.r.newBatch() // the reader's own batch has the transfers that must wait
+	b.scheduleFlush(cr.Conn)
+	b.finish()
+}
+
+// wakeReaders ends the waits of as many paused readers, in order, as there is memory for.
 func (r *Router) wakeReaders(now int64) {
 	m := &r.memory
 	m.mu.Lock()
 	list := m.paused
 	m.paused = nil
 	m.mu.Unlock()
-	var still []memoryWait
-	var ahead int64
+	var still, woken []memoryWait
+	ahead := 0
 	for _, w := range list {
-		if w.mustWait(ahead, now) {
+		if w.hasFullPath(ahead, now) && !w.isAwaited() && !w.paths[0].in.conn.isEnding() {
 			still = append(still, w)
 			continue
 		}
-		ahead += smallReadSize
-		close(w.over)
+		for _, p := range w.paths {
+			ahead += p.bytes
+		}
+		woken = append(woken, w)
 	}
 	m.mu.Lock()
 	m.paused = append(still, m.paused...)
 	m.mu.Unlock()
+	for _, w := range woken {
+		close(w.over)
+	}
 }
 
 // smallReadSize is how much a client's reader reads at once while it may be paused again. It bounds
@@ -161,7 +200,7 @@ const smallReadSize = 32 << 10
 // the router has paused the reader within the last second.
 func (cr *connReader) readsLittle(now int64) bool {
 	wasPaused := cr.resumedAt.Load() != 0 && now-cr.resumedAt.Load() < int64(time.Second)
-	return wasPaused || (cr.opts.Role == RoleNormal && (cr.r.budget.Tight() || cr.r.budget.FlightsTight()))
+	return wasPaused || cr.mayWaitForMemory()
 }
 
 // heardSince returns since, or the end of the reader's latest pause if that is later. A peer's

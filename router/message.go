@@ -110,7 +110,7 @@ func (cr *connReader) parseMessage(m *message) {
 	}
 	if len(cr.b.messages) >= maxBatchMessages {
 		cr.routeBuffered()
-		cr.b.run()
+		cr.deliver()
 	}
 }
 
@@ -337,7 +337,7 @@ func (cr *connReader) failAnonymous(in *inLink, t *amqp.Transfer) {
 		return
 	}
 	cr.routeBuffered()
-	cr.b.run()
+	cr.deliver()
 	lc := cr.lock()
 	in.amqp.BeginDetach(err)
 	lc.unlock()

@@ -89,7 +89,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		lc.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
 		return
 	}
-	if !out.passesCredit() && !lc.canQueue(o, b) {
+	if !lc.canQueue(o, b) {
 		lc.noteLateWork(out, o.state)
 		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
 		lc.refreshQueueEnd(&out.link, b) // the message has not used its credit

@@ -128,7 +128,7 @@ func (cr *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte
 		cr.parseMessage(m)
 		if len(cr.b.retained) > 0 && (cr.partialBytes+pooledPartialSize > pooledPartialLimit || cr.r.budget.Tight()) { // the next message needs a buffer
 			cr.routeBuffered()
-			cr.b.run()
+			cr.deliver()
 			cr.releaseRetained()
 		}
 		return
@@ -176,7 +176,7 @@ func (cr *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte
 	}
 	cr.routeBuffered() // earlier messages of this link go first
 	cr.routePartial(p, m)
-	cr.b.run()
+	cr.deliver()
 	cr.freePartial(p)
 }
 
@@ -331,7 +331,7 @@ func (cr *connReader) newStream(l *leg, p *partialDelivery) *stream {
 			l.out = own
 		}
 	}
-	s := &stream{out: l.out, chosen: chosen, source: l.m.in.sess, multicast: l.a != nil && l.a.dist == Multicast, settled: l.m.settled, marked: l.m.notes.Stream}
+	s := &stream{out: l.out, chosen: chosen, from: l.m.in, multicast: l.a != nil && l.a.dist == Multicast, settled: l.m.settled, marked: l.m.notes.Stream}
 	p.copies = append(p.copies, s)
 	return s
 }

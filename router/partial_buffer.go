@@ -117,6 +117,7 @@ func (cr *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more boo
 		if p.buf == nil {
 			size = 2*n + 64
 		}
+		cr.awaitBuffer(in, size-p.charged)
 		if !in.control && !cr.canChargePartial(p, size-p.charged) {
 			return false
 		}
@@ -191,7 +192,7 @@ func (cr *connReader) canChargePartial(p *partialDelivery, n int) bool {
 	if !cr.opts.Role.OfRouters() || cr.sponsor() != "" {
 		used = int64(cr.partialBytes)
 	}
-	return p.in.fromQueue || (cr.account.FitsPart(used, n) && int64(cr.partialBytes+n) <= cr.r.partialLimit(p))
+	return p.in.fromQueue || (cr.account.FitsPart(used, n) && used+int64(n) <= cr.r.partialLimit(p))
 }
 
 // freePartial frees p's buffer and its charge.

@@ -200,13 +200,13 @@ func (l *link) awaitedSender() (sender *Conn, progress uint32) {
 	}
 	head := l.out.queue.at(0)
 	s := head.stream
-	if s == nil || s.source == nil || s.source.streams.closed.Load() || !s.awaitsChunks() {
+	if s == nil || s.from == nil || s.from.sess.streams.closed.Load() || !s.awaitsChunks() {
 		return nil, 0
 	}
 	if l.out.queue.n < 2 && !head.isHeldForConsumer() {
 		return nil, 0
 	}
-	return s.source.conn, head.arrivedAt + uint32(s.size)
+	return s.from.conn, head.arrivedAt + uint32(s.size)
 }
 
 func (c *Conn) describeSender() string {

@@ -51,10 +51,10 @@ type session struct {
 	// lane keeps the frames of routed links in order. The connection's mutex guards it.
 	lane lane
 
-	carriesHeartbeats bool        // has the link for an edge router's heartbeats
-	routerLinks       int         // incoming links that another router has attached so far
-	shared            atomic.Bool // routerLinks > 1: 1.19 sends all its streams in one session
-	routed            atomic.Bool // has routed links, so one blocked link must not block the others
+	inLinks           atomic.Int32 // incoming links that have been attached so far
+	carriesHeartbeats bool         // has the link for an edge router's heartbeats
+	shared            atomic.Bool  // has several links from another router, as when 1.19 sends all its streams in one session
+	routed            atomic.Bool  // has routed links, so one blocked link must not block the others
 
 	// Guarded by the connection's mutex.
 	client      *session // the client's session whose broker links this session carries

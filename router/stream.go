@@ -12,11 +12,12 @@ import (
 type stream struct {
 	out       *outLink
 	chosen    *outLink // the link that routing has chosen, which a streaming link may replace as out
-	source    *session // the session whose incoming window the buffered bytes count against
+	from      *inLink  // the sender, whose session's incoming window the buffered bytes count against
 	chunks    []chunk
-	size      int // bytes that have arrived
-	buffered  int // bytes in chunks
-	counted   int // the newest of the buffered bytes, which count against source
+	size      int   // bytes that have arrived
+	buffered  int   // bytes in chunks
+	counted   int   // the newest of the buffered bytes, which count against the sender's session
+	movedAt   int64 // when a part of the message last arrived or was sent, on the router's clock
 	multicast bool
 	settled   bool   // the message arrived presettled
 	position  uint32 // the position in the link's queue, while the stream is queued
@@ -69,7 +70,7 @@ func (k *chunk) free() {
 // releaseStreamBytes subtracts the first n buffered bytes of a stream, which were sent or dropped,
 // from the memory charge and the backlog. That may reopen the sender's session window.
 func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
-	s.buffered -= n
+	s.buffered, s.movedAt = s.buffered-n, b.now
 	lc.chargeQueued(s.out, -n)
 	if s.hold == heldForBroker {
 		return
@@ -80,7 +81,7 @@ func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	}
 	if more := s.counted - s.buffered; more > 0 {
 		s.counted -= more
-		s.source.reduceBacklog(more, b)
+		s.from.sess.reduceBacklog(more, b)
 	}
 }
 
@@ -141,7 +142,7 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		lc.refreshQueueEnd(&out.link, b)
 		return
 	}
-	s.ended, s.size = o.last, s.size+o.size()
+	s.ended, s.size, s.movedAt = o.last, s.size+o.size(), b.now
 	if s.hold != notHeld {
 		lc.reviewHold(o, b)
 	}
@@ -170,7 +171,9 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		}
 	}
 	lc.sendQueued(out, b)
-	lc.noteStreamBacklog(s, b)
+	if !s.multicast && s.buffered > 0 && lc.r.budget.Tight() {
+		lc.noteBacklog(out)
+	}
 }
 
 // countStreamBytes makes the newest n buffered bytes of a stream cause backpressure.
@@ -180,13 +183,13 @@ func (lc *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
 		return
 	}
 	s.counted += n
-	s.source.streams.backlog.Add(int64(n))
+	s.from.sess.streams.backlog.Add(int64(n))
 }
 
 // endBackpressure stops counting the buffered bytes of a stream against its sender's session
 // window.
 func (s *stream) endBackpressure(b *batch) {
-	s.source.reduceBacklog(s.counted, b)
+	s.from.sess.reduceBacklog(s.counted, b)
 	s.counted = 0
 }
 

@@ -124,7 +124,7 @@ func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 		}
 		s := it.stream
 		s.endBackpressure(b)
-		if s.source.conn.opts.Role.OfRouters() && !s.stalled {
+		if s.from.conn.opts.Role.OfRouters() && !s.stalled {
 			lc.watchHeld(s)
 			return false
 		}

@@ -44,12 +44,21 @@ func (s *session) backlogLimit() int64 {
 	switch {
 	case s.routed.Load():
 		return routedSessionLimit
+	case s.mustStopAtOnce():
+		return 0
 	case s.conn.r.budget.Tight():
 		return minStreamBacklog
 	case s.shared.Load():
 		return sharedStreamBacklog
 	}
 	return min(max(minStreamBacklog, s.streams.longest.Load()), maxStreamBacklog)
+}
+
+// mustStopAtOnce reports whether the session carries one stream from another router, and half of the
+// memory is used. The router cannot pause another router, which may send any number of streams at
+// a time, so each stream that has to wait gets hardly any window.
+func (s *session) mustStopAtOnce() bool {
+	return s.conn.opts.Role.OfRouters() && s.inLinks.Load() == 1 && !s.routed.Load() && !s.conn.r.budget.HalfFree(0)
 }
 
 // reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half
@@ -74,6 +83,9 @@ func (s *session) closeWindow() {
 	s.streams.closed.Store(true)
 	s.s.Hold = true
 	s.s.HoldWindow = uint32(min(max(windowBytes/max(s.frameSize, 1), minWindowFrames), maxWindowFrames))
+	if s.mustStopAtOnce() {
+		s.s.HoldWindow = stoppedWindowFrames
+	}
 	s.s.FlowDue()
 }
 

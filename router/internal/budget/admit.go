@@ -18,3 +18,19 @@ func (a *Account) Admits(n int, drains bool) bool {
 	}
 	return a.FitsPart(a.Used.Load()-b.Share(), n)
 }
+
+// Pauses reports whether a client whose messages wait in the account's backlog must not be read,
+// if n more bytes are added first (RT F94a). isHeavy reports whether its sender has more in flight
+// than one read can add.
+//
+// Each level lies below the one at which [Account.Admits] refuses, and leaves space for the messages
+// that other clients have begun. A heavy sender waits first, so that a light one seldom does.
+func (a *Account) Pauses(isHeavy bool, n int) bool {
+	b := a.Budget
+	all, reserve := b.Used.Load()+int64(n), b.Share()
+	level := b.Limit.Load() / 16 * 13
+	if isHeavy {
+		level, reserve = b.Limit.Load()/4*3, 2*reserve
+	}
+	return all > level && !a.FitsPart(a.Used.Load()-reserve, n+int(reserve))
+}

@@ -38,35 +38,80 @@ func TestAdmits(t *testing.T) {
 	}
 }
 
+// RT F94a. The share is 400 bytes, and a read has 100.
+func TestPauses(t *testing.T) {
+	for _, tt := range []struct {
+		name         string
+		all, own     int
+		heavy, light bool
+	}{
+		{"a large backlog, up to 3/4", 9500, 9500, false, false},
+		{"a large backlog, above 3/4", 9501, 9501, true, false},
+		{"a large backlog, up to 13/16", 10300, 301, true, false},
+		{"a large backlog, above 13/16", 10301, 301, true, true},
+		{"a small backlog, up to 15/16", 11900, 300, false, false},
+		{"a small backlog, above 15/16", 11901, 300, true, false},
+		{"a small backlog, up to 31/32", 12300, 0, true, false},
+		{"a small backlog, above 31/32", 12301, 0, true, true},
+	} {
+		b := budgetOf(12800)
+		own, others := Account{Budget: b}, Account{Budget: b}
+		own.Charge(tt.own)
+		others.Charge(tt.all - tt.own)
+		if heavy, light := own.Pauses(true, 100), own.Pauses(false, 100); heavy != tt.heavy || light != tt.light {
+			t.Errorf("%s: %v for a heavy sender and %v for a light one, want %v and %v", tt.name, heavy, light, tt.heavy, tt.light)
+		}
+	}
+}
+
+// RT F94a
+func TestSendersArePausedBeforeTheirMessagesAreRefused(t *testing.T) {
+	for all := 0; all <= 12800; all += 100 {
+		for own := 0; own <= all; own += 100 {
+			b := budgetOf(12800)
+			backlog, others := Account{Budget: b}, Account{Budget: b}
+			backlog.Join("tenant")
+			backlog.Charge(own)
+			others.Charge(all - own)
+			if !backlog.Admits(100+int(b.Share()), true) && !(backlog.Pauses(true, 100) && backlog.Pauses(false, 100)) {
+				t.Fatalf("with %d of %d bytes, a sender continues within one share of a refusal", own, all)
+			}
+		}
+	}
+}
+
 // RT F94b. The other bytes belong to one other sender.
 func TestFlightPressure(t *testing.T) {
 	const now = int64(time.Hour)
+	type pressure struct{ withholdsCredit, pauses bool }
+	none, noCredit, paused := pressure{}, pressure{true, false}, pressure{true, true}
 	for _, tt := range []struct {
 		name                   string
 		own, others            int64
 		ownIdle, addressIsIdle time.Duration
-		want                   Pressure
+		want                   pressure
 	}{
-		{"a quarter", 3200, 0, 0, 0, NoPressure},
-		{"above a quarter", 3201, 0, 0, 0, WithholdCredit},
-		{"11/16", 4400, 4400, 0, 0, WithholdCredit},
-		{"above 11/16", 4401, 4400, 0, 0, PauseReads},
-		{"a sixteenth of the mean", 320, 9920, 0, 0, NoPressure},
-		{"above a sixteenth of the mean", 321, 9920, 0, 0, PauseReads},
-		{"only the sender moves", 10000, 0, time.Second, time.Minute, PauseReads},
-		{"only its address moves", 10000, 0, 59 * time.Second, time.Second, PauseReads},
-		{"nothing moves", 10000, 0, 4 * time.Second, 4 * time.Second, NoPressure},
-		{"the sender's consumer has stopped", 10000, 0, time.Minute, 0, NoPressure},
+		{"a quarter", 3200, 0, 0, 0, none},
+		{"above a quarter", 3201, 0, 0, 0, noCredit},
+		{"11/16", 4400, 4400, 0, 0, noCredit},
+		{"above 11/16", 4401, 4400, 0, 0, paused},
+		{"a sixteenth of the mean", 300, 9300, 0, 0, none},
+		{"above a sixteenth of the mean", 301, 9299, 0, 0, paused},
+		{"a light sender, above 3/4", 300, 9301, 0, 0, pressure{pauses: true}},
+		{"only the sender moves", 10000, 0, time.Second, time.Minute, paused},
+		{"only its address moves", 10000, 0, 59 * time.Second, time.Second, paused},
+		{"nothing moves", 10000, 0, 4 * time.Second, 4 * time.Second, none},
+		{"the sender's consumer has stopped", 10000, 0, time.Minute, 0, none},
 	} {
 		b := budgetOf(12800)
 		var own, other Flight
 		own.Update(b, FlightState{Bytes: tt.own, Now: now - int64(tt.ownIdle)})
 		own.Update(b, FlightState{Bytes: tt.own, AddressMovedAt: now - int64(tt.addressIsIdle), Now: now})
 		other.Update(b, FlightState{Bytes: tt.others, Now: now})
-		if tt.own > 3200 && tt.want == NoPressure && b.FlightsTight() {
+		if tt.own > 3200 && tt.want == none && b.FlightsTight() {
 			t.Errorf("%s: a flight that has stopped still counts", tt.name)
 		}
-		if got := own.Pressure(b, 0); got != tt.want {
+		if got := (pressure{own.WithholdsCredit(b), own.Pauses(b, 0, 0)}); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 		own.Update(b, FlightState{})

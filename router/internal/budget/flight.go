@@ -66,29 +66,23 @@ func (f *Flight) Update(b *Budget, s FlightState) {
 // FlightsTight reports whether so many bytes are in flight that a sender may have to be slowed.
 func (b *Budget) FlightsTight() bool { return b.flights.bytes.Load() > b.Limit.Load()/4 }
 
-// A Pressure says how much a sender must be slowed.
-type Pressure uint8
+// isHeavy reports whether the flight, with n more bytes, is large by itself and beside the others.
+func (f *Flight) isHeavy(b *Budget, n int64) bool {
+	mean := b.flights.bytes.Load() / max(b.flights.senders.Load(), 1)
+	return f.counted+n > max(b.Share()/16, mean/16)
+}
 
-// The levels of Pressure. Each includes the previous one.
-const (
-	NoPressure     Pressure = iota
-	WithholdCredit          // the sender gets no new credit
-	PauseReads              // the sender may not even use the credit that it has
-)
+// WithholdsCredit reports whether the sender is to get no new credit. A light sender always gets it.
+func (f *Flight) WithholdsCredit(b *Budget) bool { return b.FlightsTight() && f.isHeavy(b, 0) }
 
-// Pressure returns how much the sender must be slowed, if the total of all flights grows by n
-// bytes. A sender with less than a sixteenth of the mean is never slowed, so that light users are
-// unaffected.
-func (f *Flight) Pressure(b *Budget, n int64) Pressure {
-	if !b.FlightsTight() {
-		return NoPressure
+// Pauses reports whether the sender must wait before it adds n bytes to its flight, if other senders
+// add ahead bytes first. A heavy sender waits first, so that a light one seldom does. Both levels lie
+// below the one at which the next router would refuse the messages.
+func (f *Flight) Pauses(b *Budget, n, ahead int64) bool {
+	level := b.Limit.Load() / 4 * 3
+	if f.isHeavy(b, n) {
+		level = b.Limit.Load() / 16 * 11
 	}
-	all := b.flights.bytes.Load()
-	switch {
-	case f.counted <= max(b.Share()/16, all/max(b.flights.senders.Load(), 1)/16):
-		return NoPressure
-	case all+n > b.Limit.Load()/16*11: // with the senders that are not paused, the next router then holds about 3/4
-		return PauseReads
-	}
-	return WithholdCredit
+	hasStopped := f.bytes > 0 && f.counted == 0
+	return b.FlightsTight() && !hasStopped && b.flights.bytes.Load()+ahead+n > level
 }

@@ -37,6 +37,10 @@ func (a *Account) Join(name string) {
 	a.tenant.holders++
 }
 
+// Sibling returns an empty account of the same budget and tenant. It must be empty again before a
+// leaves its tenant.
+func (a *Account) Sibling() *Account { return &Account{Budget: a.Budget, tenant: a.tenant} }
+
 // Retain adds a reference to the account's tenant for a buffer of messages that wait for their
 // queue, which may outlive the connection.
 func (a *Account) Retain() { a.addHolders(1) }
