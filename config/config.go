@@ -23,7 +23,8 @@ type Config struct {
 	// in the result of Load and Parse; see [Config.WithShared].
 	Shared *SharedText
 
-	own *ownFile // nil unless the configuration comes from a file
+	own         *ownFile               // nil unless the configuration comes from a file
+	brokerTexts map[string]*SharedText // the texts that replace Shared for some brokers; see [Config.WithStoredTexts]
 }
 
 // Options control how a configuration file is read.

@@ -76,7 +76,11 @@ func (l *loader) assignBrokers(entities []*Entity, faulty map[string]bool) []*En
 		l.addProblems(e, e.Given, err)
 	}
 	if !faulty["topic"] && !faulty["topicTemplate"] {
-		checkSubscribedTopics(entities, func(e *Entity, err error) { l.addProblems(e, e.Given, err) })
+		checkSubscribedTopics(entities, func(e *Entity, err error) {
+			if c := l.config; c.Shared == nil || c.SharedTextOf(e.Str("broker")) != nil { // otherwise the topic may be in the store's refused text
+				l.addProblems(e, e.Given, err)
+			}
+		})
 	}
 	checkForwardLoops(entities, func(e *Entity, err error) { l.addProblems(e, e.Given, err) })
 	checkDiscardLoops(entities, func(e *Entity, _ []*AttrError, err *AttrError) {

@@ -133,8 +133,11 @@ func (c *Config) HasSameOwnFile(other *Config) bool { return c.own != nil && c.o
 
 // WithShared returns the router's own file merged with the sections of t that select the router. Any
 // shared text of c is replaced. It reads no file. The results are like those of [Load].
-func (c *Config) WithShared(t *SharedText) (*Config, error) {
-	l := &loader{config: &Config{Path: c.Path, Options: c.Options, Shared: t}}
+func (c *Config) WithShared(t *SharedText) (*Config, error) { return c.merge(t, nil) }
+
+// merge is WithShared, except that each broker in brokerTexts gets its sections from that text, or none for nil.
+func (c *Config) merge(t *SharedText, brokerTexts map[string]*SharedText) (*Config, error) {
+	l := &loader{config: &Config{Path: c.Path, Options: c.Options, Shared: t, brokerTexts: brokerTexts}}
 	switch {
 	case c.own == nil:
 		return l.config, errors.New("a shared file can be merged only with the result of Load or Parse")

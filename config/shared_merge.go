@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -84,9 +85,27 @@ func (m *mergeTarget) overrideKeys(e *Entity) (keys []string) {
 // mergeShared returns the own entities, followed by the shared sections that select this router and
 // that the own file does not replace.
 func (l *loader) mergeShared(own []*Entity, faulty map[string]bool) []*Entity {
-	t, m := l.config.Shared, newMergeTarget(own)
+	c, m := l.config, newMergeTarget(own)
+	own = append(own, l.selectShared(m, c.Shared, faulty, func(s *sharedSection) bool {
+		return !s.isOfBroker() || c.SharedTextOf(m.brokerOfSection(s)) == c.Shared
+	})...)
+	for _, broker := range m.brokers {
+		if t := c.brokerTexts[broker]; t != nil {
+			own = append(own, l.selectShared(m, t, faulty, func(s *sharedSection) bool { // a section that must name its broker is an error
+				return s.isOfBroker() && cmp.Or(m.brokerOfSection(s), broker) == broker
+			})...)
+		}
+	}
+	return own
+}
+
+// selectShared is mergeShared for the wanted sections of one text, without the own entities.
+func (l *loader) selectShared(m *mergeTarget, t *SharedText, faulty map[string]bool, wanted func(*sharedSection) bool) (selected []*Entity) {
 	for _, s := range l.readSharedSections(t) {
-		members := m.clusterOf(s)
+		if !wanted(s) {
+			continue
+		}
+		members := m.members[m.brokerOfSection(s)]
 		if i := slices.IndexFunc(members, func(id string) bool { return !s.selects(id) }); i >= 0 && slices.ContainsFunc(members, s.selects) {
 			l.addSyntaxErrors(t.Name, &syntaxError{line: s.routersLine, section: s.name, attr: attrRouters,
 				text: fmt.Sprintf("the broker is part of a cluster, so select all its members: %s is missing", members[i])})
@@ -107,23 +126,23 @@ func (l *loader) mergeShared(own []*Entity, faulty map[string]bool) []*Entity {
 			case members != nil && variable != "":
 				l.addProblems(e, e.Given, attrErrorf(e.Type, variable, "the broker is part of a cluster, whose members would each give ${router} another value"))
 			default:
-				own = append(own, e)
+				selected = append(selected, e)
 			}
 		}
 	}
-	return own
+	return selected
 }
 
-// clusterOf returns the routers that share the broker of a section with this one, or nil.
-func (m *mergeTarget) clusterOf(s *sharedSection) []string {
+// brokerOfSection returns the broker at which a section defines something, or "".
+func (m *mergeTarget) brokerOfSection(s *sharedSection) string {
 	if !s.isOfBroker() {
-		return nil
+		return ""
 	}
 	named := ""
 	if a := s.get("broker"); a != nil {
 		named, _ = toString(toBasicType(a.value))
 	}
-	return m.members[m.brokerOf(strings.ReplaceAll(named, "${"+routerVariable+"}", m.id))]
+	return m.brokerOf(strings.ReplaceAll(named, "${"+routerVariable+"}", m.id))
 }
 
 // overriding returns the own section that replaces a shared one, or nil.

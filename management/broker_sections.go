@@ -43,7 +43,7 @@ func (a *Agent) planWith(name string, file *config.Config) *sections.Plan {
 	s := sections.Store{Broker: name, Clustered: a.server.Cluster(name) != nil, Record: a.server.Broker(name).AppliedSections()}
 	plan := sections.NewPlan(sectionHost{a}, s, a.entities.fileReadAt)
 	if file != nil && file.SharedConfiguration() != nil {
-		plan.UseSharedFile(file.Shared)
+		plan.UseSharedFile(file.SharedTextOf(name))
 	}
 	return plan
 }

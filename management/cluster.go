@@ -287,7 +287,7 @@ func (a *Agent) followCluster(name string, queues []queue.Definition) {
 	a.noteLostLeadership(name)
 	a.describeBroker(name) // the cluster's id may be new
 	record := broker.AppliedSectionsIn(queues)
-	a.followStoredText(record)
+	a.followStoredText(name, record)
 	f, applied := &a.listOf(name).followed, sections.Applied(record)
 	f.file, f.awaited, f.spellings = a.currentConfig, map[string]bool{}, map[string]string{}
 	needed := map[string]bool{}

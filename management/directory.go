@@ -82,7 +82,7 @@ type brokerList struct {
 	opened       *broker.Broker         // the instance whose queues were restored; a cluster's leader has a new one for each term
 	fromTemplate map[directory.Key]bool // the listed templates, and their queues that are listed by name
 	outdated     bool                   // its header or templates may have changed
-	lacksText    bool                   // its store has had a shared text, and the router has none
+	lacksText    bool                   // the configuration lacks the sections of the shared text in the broker's store
 	followed     followedStore          // while it is a cluster's follower
 }
 

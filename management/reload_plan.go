@@ -53,7 +53,8 @@ func (a *Agent) diffOthers(file *config.Config, c *reloadChanges) error {
 	if a.currentConfig.Shared == nil && file.HasSameOwnFile(a.currentConfig) && file.Shared != nil {
 		return err // a follower's first text has no predecessor to keep, so its conflicting queues fail singly, as at a start
 	}
-	return errors.Join(err, a.checkQueueChanges(c.stored))
+	stored, _ := a.catchUpShared(file, slices.Clone(c.stored)) // a section that is not applied cannot conflict with the store
+	return errors.Join(err, a.checkQueueChanges(stored))
 }
 
 // PlanReload returns what [Agent.Reload] would do, or why it would refuse the file, and changes nothing.

@@ -10,34 +10,14 @@ import (
 
 // This file keeps an outdated shared text from changing a broker's store (CFG 2.8).
 
-// StoredSharedText returns the shared text in the result of Broker.AppliedSections, unless held is
-// the same text or has a higher serial. It then returns nil, and no error. held may be nil.
-func StoredSharedText(record string, held *config.SharedText) (*config.SharedText, error) {
-	serial, name, data := sections.SupersedingText(record, held)
-	if serial == 0 {
-		return nil, nil
-	}
-	return config.ParseShared(name, data)
-}
+// StoredSharedText returns the shared text in the result of Broker.AppliedSections, or nil. It does not parse the text.
+func StoredSharedText(record string) *config.SharedText { return sections.StoredText(record) }
 
-// StoredSharedSerial returns the serial of the shared text in the result of Broker.AppliedSections, or 0.
-func StoredSharedSerial(record string) int64 {
-	serial, _, _ := sections.SupersedingText(record, nil)
-	return serial
-}
-
-// supersedingSerial returns the serial of the shared text in a store's record if that wins over the router's, or 0.
-func (a *Agent) supersedingSerial(record string) (serial int64) {
-	if a.currentConfig.SharedConfiguration() != nil {
-		serial, _, _ = sections.SupersedingText(record, a.currentConfig.Shared)
-	}
-	return serial
-}
-
-// followStoredText has the server apply the shared text in the store of a cluster's follower, if that wins
-// over the router's. All members then have the leader's text.
-func (a *Agent) followStoredText(record string) {
-	if s, ok := a.server.(interface{ StoredTextChanged() }); ok && a.supersedingSerial(record) > 0 {
+// followStoredText has the server apply the shared text in the store of a cluster's follower, if that supersedes
+// the text of the broker's sections. All members then have the leader's text.
+func (a *Agent) followStoredText(broker, record string) {
+	s, ok := a.server.(interface{ StoredTextChanged() })
+	if c := a.currentConfig; ok && c.SharedConfiguration() != nil && sections.StoredText(record).Supersedes(c.SharedTextOf(broker)) {
 		s.StoredTextChanged()
 	}
 }
@@ -50,8 +30,8 @@ func (a *Agent) isInService(name string) bool {
 	return b != nil && l != nil && l.opened == b && b.Where() == nil
 }
 
-// catchUpShared handles each store whose shared text wins over that of the running configuration, or over
-// that of file. It replaces the differences between the two configurations by those between file and the
+// catchUpShared handles each store whose shared text supersedes its broker's text in the running configuration, or
+// in file. It replaces the differences between the two configurations by those between file and the
 // store, and returns the brokers of these stores. It drops the shared changes for a new leader that is
 // not in service yet.
 func (a *Agent) catchUpShared(file *config.Config, changes []change) (_ []change, brokers []string) {
@@ -69,7 +49,7 @@ func (a *Agent) catchUpShared(file *config.Config, changes []change) (_ []change
 			continue
 		}
 		plan := a.planWith(name, file)
-		if !plan.NeedsCatchUp(a.currentConfig.Shared) && !plan.NeedsCatchUp(file.Shared) {
+		if !plan.NeedsCatchUp(a.currentConfig.SharedTextOf(name)) && !plan.NeedsCatchUp(file.SharedTextOf(name)) {
 			continue
 		}
 		brokers = append(brokers, name)
@@ -93,7 +73,7 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 		if !a.isInService(name) {
 			continue
 		}
-		if text := a.currentConfig.Shared; text != nil {
+		if text := a.currentConfig.SharedTextOf(name); text != nil {
 			plan := a.planFor(name)
 			if slices.Contains(caughtUp, name) && !plan.NeedsCatchUp(text) {
 				a.warnOfLeftovers(name, plan.Leftovers(a.sectionsOf(name)))
@@ -101,23 +81,31 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 			a.storeRecord(name, plan.Record())
 		}
 		lacked := a.listOf(name).lacksText
-		if a.compareTexts(name); lacked {
+		if a.compareTexts(name); lacked != a.listOf(name).lacksText {
 			a.describeBroker(name)
 		}
 	}
 }
 
-// compareTexts lists a problem while a broker's store has had a newer shared text than the router. If the
-// router has none, the broker does not state its list of names, because that would lack the templates.
+// compareTexts lists a problem while the shared text in a broker's store supersedes the router's. A broker without
+// the sections of its store's text does not state its list of names, because that would lack the templates.
 func (a *Agent) compareTexts(broker string) {
-	key, held := findingKey{outdatedText, "broker/" + broker}, a.currentConfig.Shared
-	applied := a.supersedingSerial(a.server.Broker(broker).AppliedSections())
-	a.listOf(broker).lacksText = held == nil && applied > 0
-	if held == nil || applied == 0 { // a missing text is a problem of its own
+	key, c := findingKey{outdatedText, "broker/" + broker}, a.currentConfig
+	var stored *config.SharedText
+	if c.SharedConfiguration() != nil {
+		stored = sections.StoredText(a.server.Broker(broker).AppliedSections())
+	}
+	lacksText := stored.Supersedes(c.SharedTextOf(broker))
+	a.listOf(broker).lacksText = lacksText
+	if c.Shared == nil || !stored.Supersedes(c.Shared) { // a missing text is a problem of its own
 		a.findings.resolve(key.identity, key.cause)
 		return
 	}
-	p := problem.SharedConfiguration.New(problem.Warning, "", "The store of broker %s has serial %d of the shared file, but router %s uses another text with serial %d, whose queues and topics it does not apply there",
-		broker, applied, a.routerID, held.Serial).Advising("publish a shared file with a higher serial; if the log says why the router has refused the store's text, correct that and reload it")
+	severity, effect := problem.Warning, "keeps the queues, topics and templates of its store's text"
+	if lacksText {
+		severity, effect = problem.Critical, "can use neither text, and counts as offline"
+	}
+	p := problem.SharedConfiguration.New(severity, "", "The store of broker %s has serial %d of the shared file, but router %s uses another text with serial %d. The broker %s",
+		broker, stored.Serial, a.routerID, c.Shared.Serial, effect).Advising("publish a shared file with a higher serial; if the log says why the router has refused the store's text, correct that and reload it")
 	a.findings.add(key, finding{Problem: p, broker: broker})
 }

@@ -88,6 +88,9 @@ func (s *Server) loadForReload(load func() (*config.Config, error)) (own, cfg *c
 	if err == nil {
 		cfg, err = s.withSharedForReload(own)
 	}
+	if err == nil && cfg.Shared != nil {
+		cfg, _ = s.withStoredTexts(cfg, s.storedTexts(cfg, storedText{}))
+	}
 	return own, cfg, err
 }
 

@@ -125,7 +125,7 @@ func New(cfg *config.Config, opts Options) (*Server, error) {
 	if err == nil {
 		s.current = s.cfg
 		s.configureShared(s.cfg)
-		s.adoptStoredText(storeRecord{})
+		s.adoptStoredText(storedText{})
 		s.logHold()
 	}
 	if unlock(); err != nil {

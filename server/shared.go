@@ -169,7 +169,7 @@ func (s *Server) exchangeShared() {
 		}
 		if x.storeChanged.Swap(false) {
 			unlock := s.lockReload()
-			s.adoptStoredText(storeRecord{})
+			s.adoptStoredText(storedText{})
 			unlock()
 		}
 		s.sendDueShared()

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,7 @@ func (s *Server) takeSharedText(r *shared.Reply) {
 	origin, conflict := "router "+r.Source, false
 	text, err := r.Text()
 	if err == nil {
-		conflict, err = s.applySharedText(text, origin)
+		conflict, err = s.applySharedText(text, origin, s.storedTexts(s.current, storedText{}))
 	}
 	if err != nil {
 		reason := s.logRefusedText(origin, err)
@@ -38,16 +39,17 @@ func (s *Server) takeSharedText(r *shared.Reply) {
 		})
 		return
 	}
-	s.adoptStoredText(storeRecord{}) // a store may have another text with that serial
+	s.adoptStoredText(storedText{}) // a store may have another text with that serial
 }
 
 // applySharedText checks, stores and applies a newer text, in that order. conflict says that an error
 // is about the router's running entities, and not about its own file. The caller holds s.reloading.
-func (s *Server) applySharedText(text *config.SharedText, origin string) (conflict bool, err error) {
+func (s *Server) applySharedText(text *config.SharedText, origin string, stores []storedText) (conflict bool, err error) {
 	cfg, err := s.current.WithShared(text)
 	if err != nil {
 		return false, err
 	}
+	cfg, _ = s.withStoredTexts(cfg, stores)
 	if _, err = s.agent.PlanReload(cfg); err != nil {
 		return true, err
 	}
@@ -78,56 +80,78 @@ func summarizeErrors(err error) string {
 	return strings.Join(lines, "; ")
 }
 
-// A storeRecord is a broker's record of the configuration that was applied to its store.
-type storeRecord struct{ broker, record string }
+// A storedText is the shared text that was applied to a broker's store, or nil.
+type storedText struct {
+	broker string
+	text   *config.SharedText
+}
 
-// storeRecords returns the records of the router's brokers, those of clusters first. opening replaces
-// that of its broker.
-func (s *Server) storeRecords(opening storeRecord) []storeRecord {
-	var clustered, single []storeRecord
-	for _, e := range s.current.Of("broker") {
+// storedTexts returns the texts in the stores of cfg's running brokers by rank: the highest serial first, then a
+// cluster's, then in file order. opening is the text of a new leader's broker, which is not registered yet, or the zero value.
+func (s *Server) storedTexts(cfg *config.Config, opening storedText) []storedText {
+	var clustered, single []storedText
+	for _, e := range cfg.Of("broker") {
 		name := e.Str("name")
 		b, m := s.Broker(name), s.Cluster(name)
 		switch {
 		case name == opening.broker:
 			clustered = append(clustered, opening)
 		case m != nil && b.Where() != nil:
-			clustered = append(clustered, storeRecord{name, broker.AppliedSectionsIn(m.Definitions())})
+			clustered = append(clustered, storedText{name, management.StoredSharedText(broker.AppliedSectionsIn(m.Definitions()))})
 		case m != nil:
-			clustered = append(clustered, storeRecord{name, b.AppliedSections()})
+			clustered = append(clustered, storedText{name, management.StoredSharedText(b.AppliedSections())})
 		case b != nil && b.Where() == nil:
-			single = append(single, storeRecord{name, b.AppliedSections()})
+			single = append(single, storedText{name, management.StoredSharedText(b.AppliedSections())})
 		}
 	}
-	return append(clustered, single...)
+	all := slices.DeleteFunc(append(clustered, single...), func(t storedText) bool { return t.text == nil })
+	slices.SortStableFunc(all, func(a, b storedText) int { return cmp.Compare(b.text.Serial, a.text.Serial) })
+	return all
 }
 
-// adoptStoredText applies the newest shared text in the brokers' stores, if that wins over the router's.
-// A broker then has the templates and the queues in memory that belong to its stored queues. Of texts with
-// one serial, the first of storeRecords counts. opening is the record of a new leader's broker, which is not
-// registered yet, or the zero value. The caller holds s.reloading.
-func (s *Server) adoptStoredText(opening storeRecord) {
+// withStoredTexts is [config.Config.WithStoredTexts] for the running entities. Every configuration with a shared text passes
+// through it before a reload. Only adoptStoredText logs the refusals, because it follows each reload.
+func (s *Server) withStoredTexts(cfg *config.Config, stores []storedText) (_ *config.Config, refusals error) {
+	texts := map[string]*config.SharedText{}
+	for _, t := range stores {
+		texts[t.broker] = t.text
+	}
+	return cfg.WithStoredTexts(texts, func(trial *config.Config) error {
+		_, err := s.agent.PlanReload(trial)
+		return err
+	})
+}
+
+// adoptStoredText makes the highest-ranking stored text that the router can apply its own, if that supersedes the router's.
+// The other brokers get the sections of their own stores' texts. opening is as for storedTexts. The caller holds s.reloading.
+func (s *Server) adoptStoredText(opening storedText) {
 	if s.current == nil || s.current.SharedConfiguration() == nil { // nil after a start that has failed
 		return
 	}
-	var newest storeRecord
-	var highest int64
-	for _, r := range s.storeRecords(opening) {
-		if serial := management.StoredSharedSerial(r.record); serial > highest {
-			highest, newest = serial, r
+	x, stores := &s.shared, s.storedTexts(s.current, opening)
+	for _, t := range stores {
+		if !t.text.Supersedes(s.current.Shared) {
+			break
 		}
-	}
-	x := &s.shared
-	text, err := management.StoredSharedText(newest.record, s.current.Shared)
-	origin := "the store of broker " + newest.broker
-	if before := x.adopted; text != nil {
-		x.adopted = text
-		if _, err = s.applySharedText(text, origin); err != nil {
-			x.adopted = before
+		origin, before := "the store of broker "+t.broker, x.adopted
+		text, err := config.ParseShared(t.text.Name, t.text.Data)
+		if err == nil {
+			x.adopted = text
+			_, err = s.applySharedText(text, origin, stores)
 		}
-	}
-	if err != nil {
+		if err == nil {
+			break
+		}
+		x.adopted = before
 		s.logRefusedText(origin, err)
+	}
+	cfg, refusals := s.withStoredTexts(s.current, stores)
+	if cfg != s.current {
+		_, err := s.apply(cfg)
+		refusals = errors.Join(refusals, err)
+	}
+	if refusals != nil {
+		s.logRefusedText("a broker's store", refusals)
 	}
 }
 
@@ -140,14 +164,14 @@ func (s agentServer) StoredTextChanged() {
 // adoptBeforeLeading is adoptStoredText for the broker of a cluster's new leader, before that serves
 // clients. It does nothing if the leadership ends first.
 func (s *Server) adoptBeforeLeading(term context.Context, name string, b *broker.Broker) {
-	record := b.AppliedSections()
-	if text, err := management.StoredSharedText(record, s.shared.inForce.Load()); text == nil && err == nil {
+	text := management.StoredSharedText(b.AppliedSections())
+	if !text.Supersedes(s.shared.inForce.Load()) {
 		return
 	}
 	select {
 	case s.reloading <- struct{}{}:
 		defer func() { <-s.reloading }()
-		s.adoptStoredText(storeRecord{name, record})
+		s.adoptStoredText(storedText{name, text})
 	case <-term.Done():
 	case <-s.shared.stop:
 	}
@@ -207,7 +231,7 @@ func (s *Server) withSharedForReload(own *config.Config) (*config.Config, error)
 // tries the refused texts again. The caller holds s.reloading.
 func (s *Server) afterOwnReload() {
 	s.updateSharedCopy(s.current)
-	s.adoptStoredText(storeRecord{})
+	s.adoptStoredText(storedText{})
 	s.shared.withFollower((*shared.Follower).Reconsider)
 }
 

@@ -6,7 +6,7 @@
 //     neither, so a new leader applies only the sections that were edited since the last one.
 //   - A setting that drops messages is applied only if that setting was edited (loss.go, history.go).
 //   - A section that has failed is tried again, until a request changes its queue ([Plan.Retry]).
-//   - A section of the network's shared file is not applied if the store has had a higher serial (shared.go).
+//   - A section of the network's shared file is not applied if the store's text supersedes its text (shared.go).
 //   - No step leaves a queue without its dead-letter or expiry address ([Order], [PlanRemovals]).
 //
 // The store keeps a record of the applied sections, which is all that a later process or leader knows of them. A [Plan] reads that

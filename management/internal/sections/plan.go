@@ -18,7 +18,7 @@ type Plan struct {
 	broker    string
 	clustered bool
 	readAt    int64      // of the file
-	text      storedText // the router's shared text; that of the record if the router shares no file
+	text      storedText // the text of the broker's shared sections, or the record's text if the router shares no file
 	record    *record
 	queues    map[string]*Queue // nil until stored needs them
 }

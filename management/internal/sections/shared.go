@@ -5,9 +5,9 @@ import (
 	"qdrouter/config"
 )
 
-// The sections of the network's shared file are ordered by its serial, and not by the time at which a
-// router has read them. A store keeps the newest text that was applied to it, and a router with an older
-// one takes that. Until it has, or if it cannot, it applies no shared section to the store (CFG 2.8).
+// A store keeps the shared text that was applied to it, and [config.Config.WithStoredTexts] gives its broker the sections of that
+// text while it supersedes the router's. A router reads a store's text only after it has opened the store, and may have to refuse
+// it. A plan therefore applies no shared section of a text that the store's text supersedes (CFG B42).
 
 // A storedText is a shared text in a record. The zero value is no text.
 type storedText struct {
@@ -24,38 +24,33 @@ func toStored(t *config.SharedText) storedText {
 	return storedText{t.Serial, t.Digest, t.Name, t.Data}
 }
 
-// supersedes reports whether a store's text wins over a router's. It does unless the router has the
-// same text, or one with a higher serial.
-func (t storedText) supersedes(routers storedText) bool {
-	return t.Serial >= routers.Serial && t.Digest != routers.Digest
+func (t storedText) text() *config.SharedText {
+	if t.Serial == 0 {
+		return nil
+	}
+	return &config.SharedText{Serial: t.Serial, Digest: t.Digest, Name: t.Name, Data: t.Data}
 }
 
-// UseSharedFile tells the plan that the router has a sharedConfiguration section. text is nil while
-// the router has none. It must precede the plan's other calls.
+// StoredText returns the shared text in a record, or nil.
+func StoredText(record string) *config.SharedText { return parseRecord(record).Shared.text() }
+
+// UseSharedFile tells the plan that the router has a sharedConfiguration section. text is the origin of the
+// broker's shared sections, or nil. It must precede the plan's other calls.
 func (p *Plan) UseSharedFile(text *config.SharedText) { p.text = toStored(text) }
 
-// SupersedingText returns the shared text in a record if that wins over held, which may be nil.
-// Otherwise the serial is 0.
-func SupersedingText(record string, held *config.SharedText) (serial int64, name string, data []byte) {
-	if t := parseRecord(record).Shared; t.supersedes(toStored(held)) {
-		return t.Serial, t.Name, t.Data
-	}
-	return 0, "", nil
-}
-
-// isOutdated reports whether the store's shared text wins over the router's.
-func (p *Plan) isOutdated() bool { return p.record.Shared.supersedes(p.text) }
+// isOutdated reports whether the store's shared text supersedes that of the plan's sections.
+func (p *Plan) isOutdated() bool { return p.NeedsCatchUp(p.text.text()) }
 
 // isNewer reports whether a section comes from a shared text that the store has not had yet.
 func (p *Plan) isNewer(e *config.Entity) bool {
 	return e.IsShared() && p.text.Serial > p.record.Shared.Serial
 }
 
-// NeedsCatchUp reports whether the store's shared text wins over replaced, the one that a reload replaces.
+// NeedsCatchUp reports whether the store's shared text supersedes replaced, the one that a reload replaces.
 // The differences between that and the router's new text are then not edits of the store, so the reload
 // must ask [Plan.CatchesUp] and [Plan.Removes] instead.
 func (p *Plan) NeedsCatchUp(replaced *config.SharedText) bool {
-	return p.record.Shared.supersedes(toStored(replaced))
+	return p.record.Shared.text().Supersedes(replaced)
 }
 
 // CatchesUp reports whether a reload applies a shared section. It does if the section differs from the

@@ -163,15 +163,7 @@ func TestTwoStoresWithOneSerialKeepTheirQueues(t *testing.T) {
 		local := func(maxCount int) string {
 			return fmt.Sprintf("queue { name: ${router}.ring; broker: b2; limitPolicy: ring; maxCount: %d; routers: * }", maxCount)
 		}
-		c := &Cluster{T: t}
-		for _, id := range []string{"A", "B", "C"} {
-			second := Section("broker", Attributes{"name": "b2", "dataDir": t.TempDir()})
-			c.Members = append(c.Members, Interior(t, id, second).Join(c.Members...).Serve(1))
-		}
-		FormCluster(c.Members, Attributes{"broker": "broker", "electionTimeout": 2000})
-		Start(c.Members...)
-		leader := c.AwaitLeader()
-		first := c.Follower(leader)
+		leader, first := startMembersWithSecondBroker(t)
 		first.PublishShared(2, local(100))
 		first.Publish(first.ID+".ring", Numbers(0, 10)...)
 		leader.PublishShared(2, local(2), "queue { name: q; broker: broker; routers: * }")
@@ -183,6 +175,19 @@ func TestTwoStoresWithOneSerialKeepTheirQueues(t *testing.T) {
 			t.Errorf("the member has taken a store's text %d times", n)
 		}
 	})
+}
+
+// startMembersWithSecondBroker starts a cluster of sources, each with a single broker b2 too. It returns the leader and a follower.
+func startMembersWithSecondBroker(t *Simulation) (leader, follower *Router) {
+	c := &Cluster{T: t}
+	for _, id := range []string{"A", "B", "C"} {
+		second := Section("broker", Attributes{"name": "b2", "dataDir": t.TempDir()})
+		c.Members = append(c.Members, Interior(t, id, second).Join(c.Members...).Serve(1))
+	}
+	FormCluster(c.Members, Attributes{"broker": "broker", "electionTimeout": 2000})
+	Start(c.Members...)
+	leader = c.AwaitLeader()
+	return leader, c.Follower(leader)
 }
 
 // startCluster starts a source, whose shared file has serial 1, and a cluster that follows it.
