@@ -35,6 +35,60 @@ func (r *reloadReport) add(label string, texts ...string) {
 	}
 }
 
+// A reportWording has the words in which the reports of a reload and of a dry run differ.
+type reportWording struct {
+	done, pending, left, failed                    string // the labels of the changes
+	changed, unchanged, refused, failures, restart string // the summaries; failures has a %s for their number
+	suffix                                         string // the text after each summary
+}
+
+var (
+	reloadWording = reportWording{
+		done: "applied", pending: "in progress", left: "needs a restart", failed: "failed",
+		changed:   "The configuration is reloaded.",
+		unchanged: "The configuration is reloaded, and has no changes.",
+		refused:   "The configuration is refused, and nothing has changed.",
+		failures:  "The configuration is reloaded, with %s.",
+		restart:   "The configuration is reloaded, but the router must be restarted.",
+	}
+	dryRunWording = reportWording{
+		done: "would apply", pending: "would be in progress", left: "would need a restart", failed: "would fail",
+		changed:   "A reload would apply these changes.",
+		unchanged: "A reload would have no changes.",
+		refused:   "A reload would be refused.",
+		failures:  "A reload would have %s.",
+		restart:   "The router would have to be restarted.",
+		suffix:    " Nothing has changed.",
+	}
+)
+
+// report describes the result of a reload, and chooses the exit status.
+func (w *reportWording) report(r server.ReloadResult, refusal error) (report reloadReport) {
+	if refusal != nil {
+		for _, fault := range flattenErrors(refusal) {
+			report.add("error", fault.Error())
+		}
+	}
+	report.add("warning", r.Warnings...)
+	report.add(w.done, r.Done...)
+	report.add(w.pending, r.Pending...)
+	report.add(w.left, r.Left...)
+	report.add(w.failed, r.Failed...)
+	summary := w.changed
+	switch {
+	case refusal != nil:
+		summary, report.Status = w.refused, 1
+	case len(r.Failed) > 0:
+		summary, report.Status = fmt.Sprintf(w.failures, pluralize(len(r.Failed), "failure")), 1
+	case len(r.Left) > 0:
+		summary, report.Status = w.restart, exitRestartNeeded
+	case len(r.Done)+len(r.Pending) == 0:
+		summary = w.unchanged
+	}
+	report.Lines = append(report.Lines, summary+w.suffix)
+	return report
+}
+
 // rereadConfig is loadConfig for a running router. It refuses a named file that is not a regular one, because reading a pipe again
 // could block. The built-in configuration, which admits any client, is only used by a router that started with it.
 func (c *command) rereadConfig(startedBuiltIn bool) (*config.Config, error) {
@@ -56,7 +110,7 @@ func logWarnings(logs *logging.Registry, cfg *config.Config) {
 }
 
 // reload reloads the configuration and then reopens the log files (CFG A27). An invalid or missing file changes nothing.
-func (c *command) reload(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) (report reloadReport) {
+func (c *command) reload(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) reloadReport {
 	r, refusal := srv.ReloadFrom(func() (*config.Config, error) {
 		cfg, err := c.rereadConfig(startedBuiltIn)
 		if cfg != nil {
@@ -67,59 +121,18 @@ func (c *command) reload(srv *server.Server, logs *logging.Registry, startedBuil
 	if refusal != nil {
 		for _, fault := range flattenErrors(refusal) {
 			logs.Log(logging.Main, logging.Error, "Configuration not changed: %v", fault)
-			report.add("error", fault.Error())
 		}
 	}
 	if err := logs.Reopen(); err != nil {
 		logs.Log(logging.Main, logging.Error, "Reopening log files: %v", err)
 		r.Failed = append(r.Failed, "reopening log files: "+err.Error())
 	}
-	report.add("warning", r.Warnings...)
-	report.add("applied", r.Done...)
-	report.add("in progress", r.Pending...)
-	report.add("needs a restart", r.Left...)
-	report.add("failed", r.Failed...)
-	summary := "The configuration is reloaded."
-	switch {
-	case refusal != nil:
-		summary, report.Status = "The configuration is refused, and nothing has changed.", 1
-	case len(r.Failed) > 0:
-		summary, report.Status = "The configuration is reloaded, with "+pluralize(len(r.Failed), "failure")+".", 1
-	case len(r.Left) > 0:
-		summary, report.Status = "The configuration is reloaded, but the router must be restarted.", exitRestartNeeded
-	case len(r.Done)+len(r.Pending) == 0:
-		summary = "The configuration is reloaded, and has no changes."
-	}
-	report.Lines = append(report.Lines, summary)
-	return report
+	return reloadWording.report(r, refusal)
 }
 
 // planReload answers --reload --dry-run. The status is the one that a reload is expected to have.
-func (c *command) planReload(srv *server.Server, startedBuiltIn bool) (report reloadReport) {
-	r, refusal := srv.PlanReload(func() (*config.Config, error) { return c.rereadConfig(startedBuiltIn) })
-	if refusal != nil {
-		for _, fault := range flattenErrors(refusal) {
-			report.add("error", fault.Error())
-		}
-	}
-	report.add("warning", r.Warnings...)
-	report.add("would apply", r.Done...)
-	report.add("would be in progress", r.Pending...)
-	report.add("would need a restart", r.Left...)
-	report.add("would fail", r.Failed...)
-	summary := "A reload would apply these changes."
-	switch {
-	case refusal != nil:
-		summary, report.Status = "A reload would be refused.", 1
-	case len(r.Failed) > 0:
-		summary, report.Status = "A reload would have "+pluralize(len(r.Failed), "failure")+".", 1
-	case len(r.Left) > 0:
-		summary, report.Status = "The router would have to be restarted.", exitRestartNeeded
-	case len(r.Done)+len(r.Pending) == 0:
-		summary = "A reload would have no changes."
-	}
-	report.Lines = append(report.Lines, summary+" Nothing has changed.")
-	return report
+func (c *command) planReload(srv *server.Server, startedBuiltIn bool) reloadReport {
+	return dryRunWording.report(srv.PlanReload(func() (*config.Config, error) { return c.rereadConfig(startedBuiltIn) }))
 }
 
 // runReload implements --reload. pid is "" to find the router by its configuration file.
