@@ -12,7 +12,6 @@ import (
 	"qdrouter/address"
 	"qdrouter/config"
 	"qdrouter/internal/problem"
-	"qdrouter/management/internal/sections"
 )
 
 // A Reload is the result of reloading the configuration.
@@ -149,7 +148,7 @@ func removalsFirst(changes []change) []change {
 // isReloadable reports whether the sections of a type can change while the router runs.
 func (k *entityKind) isReloadable() bool {
 	switch {
-	case k.Name == "log", k.Name == "policy", k.Name == "sharedConfiguration", sections.IsListed(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
+	case k.Name == "log", k.Name == "policy", k.Name == "sharedConfiguration", k.isOfBroker():
 		return true
 	case isStored(k.EntityType):
 		return k.Allows(opCreate) && k.Allows(opDelete)

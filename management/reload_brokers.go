@@ -288,8 +288,8 @@ func (p reloadPlans) of(e *config.Entity) *sections.Plan {
 func (a *Agent) planEdits(file *config.Config, changes []change) (reloadPlans, sectionSteps) {
 	plans, steps := a.newReloadPlans(file), sectionSteps{}
 	for _, c := range changes {
-		switch b := a.server.Broker(c.section().Str("broker")); {
-		case b == nil || b.Where() != nil:
+		switch {
+		case a.runningBroker(c.section().Str("broker")) == nil:
 		case c.after == nil:
 			plans.of(c.before).Forget(c.before)
 		default:

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"qdrouter/config"
-	"qdrouter/management/internal/sections"
 )
 
 // This file finds the changes of a reload, and describes them for a dry run.
@@ -41,7 +40,7 @@ func (a *Agent) diffOthers(file *config.Config, c *reloadChanges) error {
 			c.vhosts = append(c.vhosts, a.diffSections(file, k, a.entities.unapplied)...)
 		case k.Name == "broker":
 			c.brokers = a.diffSections(file, k, a.entities.unapplied)
-		case sections.IsListed(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
+		case k.isOfBroker():
 			c.stored = append(c.stored, a.diffSections(file, k, a.entities.unapplied)...)
 		case !k.hasObjects() && k.isReloadable():
 			c.entities = append(c.entities, a.diffSections(file, k, a.entities.unapplied)...)

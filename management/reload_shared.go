@@ -26,8 +26,8 @@ func (a *Agent) followStoredText(broker, record string) {
 // applied. A cluster's new leader is not in service before [Agent.BrokerOpened], which applies all of
 // the shared text that it then finds.
 func (a *Agent) isInService(name string) bool {
-	b, l := a.server.Broker(name), a.lists[name]
-	return b != nil && l != nil && l.opened == b && b.Where() == nil
+	b, l := a.runningBroker(name), a.lists[name]
+	return b != nil && l != nil && l.opened == b
 }
 
 // catchUpShared handles each store whose shared text supersedes its broker's text in the running configuration, or
@@ -41,7 +41,7 @@ func (a *Agent) catchUpShared(file *config.Config, changes []change) (_ []change
 	for _, e := range file.Of("broker") {
 		name := e.Str("name")
 		isShared := func(e *config.Entity) bool { return e.IsShared() && e.Str("broker") == name }
-		if b := a.server.Broker(name); b == nil || b.Where() != nil {
+		if a.runningBroker(name) == nil {
 			continue
 		}
 		if !a.isInService(name) {

@@ -179,8 +179,8 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 		a.lock()
 		defer a.unlock()
 		delete(a.awaitedDrains, gone)
-		b := a.server.Broker(broker)
-		if b == nil || b.Where() != nil { // the queue is at the cluster's next leader
+		b := a.runningBroker(broker)
+		if b == nil { // the queue is at the cluster's next leader
 			return
 		}
 		if _, again := b.Queue(name); !again {
