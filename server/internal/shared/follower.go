@@ -4,20 +4,23 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"qdrouter/internal/timing"
 )
 
 const (
 	// AskInterval is the time between a source's answer and the next request. With two sources, an
 	// unchanged text then costs a follower about 1 MB a day.
 	AskInterval = 2 * time.Minute
-	// An unanswered request is repeated after firstRetry. The pause doubles up to maxRetry, except
-	// while the follower has no text.
-	firstRetry, maxRetry = time.Second, 30 * time.Second
-	// A text may take long on a slow link, so the pause between fetches is longer. It doubles up to
-	// AskInterval.
-	firstRefetch = 5 * time.Second
 	// SilenceLimit is the time without an answer after which a source is listed as a problem.
 	SilenceLimit = 30 * time.Second
+)
+
+var (
+	// retry has the pauses between unanswered requests. They do not grow while the follower has no text.
+	retry = timing.Backoff{First: time.Second, Max: 30 * time.Second}
+	// refetch has the pauses between fetches. They are longer, because a text may take long on a slow link.
+	refetch = timing.Backoff{First: 5 * time.Second, Max: AskInterval}
 )
 
 // A Follower decides when a router asks its sources, and which text it takes.
@@ -70,9 +73,9 @@ func (f *Follower) Due(now time.Time) (asks []Ask) {
 		if s != fetchFrom && now.Before(s.askAt) {
 			continue
 		}
-		s.pause = min(max(2*s.pause, firstRetry), maxRetry)
+		s.pause = retry.Next(s.pause)
 		if f.held.Serial == 0 {
-			s.pause = firstRetry
+			s.pause = retry.First
 		}
 		s.askAt, s.silentSince = now.Add(s.pause), cmp.Or(s.silentSince, now)
 		asks = append(asks, Ask{s.id, s == fetchFrom})
@@ -90,7 +93,7 @@ func (f *Follower) nextFetch(now time.Time) *sourceState {
 	slices.SortStableFunc(newer, func(a, b *sourceState) int { return cmp.Compare(b.offered.Serial, a.offered.Serial) })
 	next := newer[f.fetches%len(newer)]
 	f.fetches, f.fetchingSince = f.fetches+1, cmp.Or(f.fetchingSince, now)
-	f.fetchPause = min(max(2*f.fetchPause, firstRefetch), AskInterval)
+	f.fetchPause = refetch.Next(f.fetchPause)
 	f.fetchAt = now.Add(f.fetchPause)
 	return next
 }
@@ -106,7 +109,7 @@ func (f *Follower) Heard(r *Reply, now time.Time) {
 		if s.id != r.Source {
 			continue
 		}
-		if s.silentFor(now) >= firstRefetch { // a fetch was probably lost in the same outage
+		if s.silentFor(now) >= refetch.First { // a fetch was probably lost in the same outage
 			f.allowFetch()
 		}
 		s.offered, s.silentSince, s.pause, s.askAt = r.Version, time.Time{}, 0, now.Add(AskInterval)

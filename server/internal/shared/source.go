@@ -57,7 +57,7 @@ func (s *Source[Path]) Asked(follower string, path Path, wantsText bool, now tim
 		s.remember(follower, f)
 	}
 	f.path, f.askedAt, f.answered = path, now, s.version
-	isRepeated := f.sent == s.version && now.Sub(f.sentAt) < firstRefetch/2
+	isRepeated := f.sent == s.version && now.Sub(f.sentAt) < refetch.First/2
 	if wantsText && !isRepeated && !f.waits && len(s.waiting) < MaxFollowers {
 		f.waits, s.waiting = true, append(s.waiting, f)
 	}
