@@ -107,7 +107,6 @@ type Agent struct {
 	memberOps      map[string]memberOps   // by cluster name
 	router         *entity
 	nextNumber     map[string]int64 // next identity number, by type name
-	fileIndex      fileIndex
 	cursors        cursorSet
 	requested      requestRecord
 	sectionIndex   sectionIndex

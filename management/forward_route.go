@@ -232,21 +232,11 @@ func errSeveralBrokers(kind, name string, identities []string) *Error {
 	return badRequest("Several brokers have a %s '%s': give the identity, one of %s", kind, name, strings.Join(identities, ", "))
 }
 
-// fileIndex has the queue and topic sections of a configuration, by broker and name.
-type fileIndex struct {
-	of    *config.Config
-	names map[[2]string]bool
-}
-
-// isInFile reports whether the configuration that was loaded last declares a queue or topic at a broker.
+// isInFile reports whether the configuration that was loaded last declares a queue, topic or subscription at a broker.
 func (a *Agent) isInFile(broker, name string) bool {
-	if file := a.currentConfig; a.fileIndex.of != file {
-		a.fileIndex = fileIndex{file, map[[2]string]bool{}}
-		for _, e := range sections.Listed(file) {
-			a.fileIndex.names[[2]string{e.Str("broker"), e.Str("name")}] = true
-		}
-	}
-	return a.fileIndex.names[[2]string{broker, name}]
+	return slices.ContainsFunc(a.kinds, func(k *entityKind) bool {
+		return sections.IsListed(k.Name) && a.fileSections(k)[broker+"/"+name] != nil
+	})
 }
 
 // meansOwnCopy reports whether a name that only other routers have still means a queue of this router. That is so for a replicated

@@ -149,10 +149,13 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 	}
 }
 
+// storeAttributes are the settings of a broker that only a restart applies.
+var storeAttributes = []string{"dataDir", "sync"}
+
 // withRunningStore returns a copy of a broker's section with the running values of the settings that
 // need a restart, and the names of those that differ.
 func withRunningStore(section, running *config.Entity) (_ *config.Entity, kept []string) {
-	for _, name := range []string{"dataDir", "sync"} {
+	for _, name := range storeAttributes {
 		if running.Attrs[name] != section.Attrs[name] {
 			kept = append(kept, name)
 		}

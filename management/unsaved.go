@@ -193,7 +193,7 @@ func (a *Agent) judgeStored(e *entity) definedEntity {
 // runningSettings returns the settings of e with those that a reload has applied in part, or has
 // held back, as Given.
 func (a *Agent) runningSettings(e *entity) *config.Entity {
-	source, names := e.config, []string{"dataDir", "sync"}
+	source, names := e.config, storeAttributes
 	switch e.kind.Name {
 	case "router":
 		source, names = a.currentConfig.Router(), reloadedRouterAttributes
