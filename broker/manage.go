@@ -366,11 +366,12 @@ func (b *Broker) RetireTopic(name string) error {
 			return fmt.Errorf("%q is not a topic", name)
 		}
 		for _, s := range n.topic.all() {
-			if s.q.Definition.Subscription.Durable {
-				return fmt.Errorf("the topic %q has the durable subscription %q", name, s.q.Definition.Name)
-			}
-			if count := s.q.Stats().Count; count > 0 {
-				return fmt.Errorf("the topic %q has the subscription %q, with %s", name, s.q.Definition.Name, countOf(count, "message"))
+			switch d, count := s.q.Definition, s.q.Stats().Count; {
+			case !d.Subscription.KeepsTopic(count):
+			case d.Subscription.Durable:
+				return fmt.Errorf("the topic %q has the durable subscription %q", name, d.Name)
+			default:
+				return fmt.Errorf("the topic %q has the subscription %q, with %s", name, d.Name, countOf(count, "message"))
 			}
 		}
 		n.delete(k)

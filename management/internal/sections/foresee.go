@@ -42,7 +42,7 @@ func (p *Plan) foreseeRemoval(e *config.Entity) Effect {
 	case q == nil || TypeOf(q.Definition) != e.Type.Name:
 	case e.Type.Name == "topic":
 		for other, s := range p.stored() {
-			if s.Definition.Subscription.Topic == name && (s.Definition.Subscription.Durable || s.Count > 0) {
+			if s.Definition.Subscription.Topic == name && s.Definition.Subscription.KeepsTopic(s.Count) {
 				return Effect{Refusal: fmt.Sprintf("the topic would be kept for its subscription %q", other)}
 			}
 		}
