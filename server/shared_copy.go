@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -78,59 +79,57 @@ func withSharedFile(own *config.Config, path string) (*config.Config, error) {
 	return cfg, err
 }
 
+// withStartingText merges a router's own configuration with the text with which it starts: a source's file, or a
+// follower's copy. A follower without a usable copy gets own, and unusable then says why an existing file was not used.
+func withStartingText(own *config.Config, stateDir string) (cfg *config.Config, c sharedCopy, unusable, err error) {
+	switch section := own.SharedConfiguration(); {
+	case section == nil:
+		return own, c, nil, nil
+	case section.Str("file") != "":
+		cfg, err = withSharedFile(own, section.Str("file"))
+		return cfg, c, nil, err
+	}
+	c, text, unusable := findSharedCopy(own, stateDir)
+	if text == nil {
+		return own, c, unusable, nil
+	}
+	cfg, err = own.WithShared(text)
+	return cfg, c, nil, err
+}
+
 // WithShared returns a router's own configuration merged with the shared file at path, for [Check].
 // If path is "", it uses the text with which the router would start: a source's file, or a follower's
 // copy, which may be in stateDir (see [Options]). note says that a follower has no usable copy. The
 // results are otherwise like those of [config.Load].
 func WithShared(own *config.Config, path, stateDir string) (cfg *config.Config, note string, err error) {
-	section := own.SharedConfiguration()
-	if path == "" && section != nil {
-		path = section.Str("file")
-	}
 	if path != "" {
 		cfg, err = withSharedFile(own, path)
 		return cfg, "", err
 	}
-	if section == nil {
-		return own, "", nil
+	cfg, _, unusable, err := withStartingText(own, stateDir)
+	if len(own.SharedSources()) > 0 && cfg == own {
+		note = cmp.Or(unusable, errors.New("the router has no copy of the shared file")).Error() +
+			", so clients would wait until it is fetched; to check a shared file, use --shared"
 	}
-	_, text, err := findSharedCopy(own, stateDir)
-	if text == nil {
-		if err == nil {
-			err = errors.New("the router has no copy of the shared file")
-		}
-		return own, err.Error() + ", so clients would wait until it is fetched; to check a shared file, use --shared", nil
-	}
-	cfg, err = own.WithShared(text)
-	return cfg, "", err
+	return cfg, note, err
 }
 
 // loadShared merges s.cfg with the router's shared text. A follower without a usable copy starts
 // without the text, and holds its clients.
 func (s *Server) loadShared() error {
-	x, section := &s.shared, s.cfg.SharedConfiguration()
-	if section == nil {
-		return nil
-	}
-	if path := section.Str("file"); path != "" {
-		cfg, err := withSharedFile(s.cfg, path)
-		if err == nil {
-			s.cfg = cfg
-		}
+	x := &s.shared
+	cfg, stored, unusable, err := withStartingText(s.cfg, s.opts.StateDir)
+	x.stored = stored
+	switch follows := len(s.cfg.SharedSources()) > 0; {
+	case err != nil && !follows:
 		return err
-	}
-	var text *config.SharedText
-	var fault error
-	if x.stored, text, fault = findSharedCopy(s.cfg, s.opts.StateDir); text != nil {
-		cfg, err := s.cfg.WithShared(text)
-		if err == nil {
-			s.cfg = cfg
-			return nil
-		}
-		fault = fmt.Errorf("its copy of serial %d of the shared file is refused: %s", text.Serial, summarizeErrors(err))
-	}
-	if fault != nil {
-		x.copyFault = fault.Error()
+	case err != nil:
+		x.copyFault = fmt.Sprintf("its copy of serial %d of the shared file is refused: %s", cfg.Shared.Serial, summarizeErrors(err))
+	case !follows || cfg != s.cfg:
+		s.cfg = cfg
+		return nil
+	case unusable != nil:
+		x.copyFault = unusable.Error()
 	}
 	x.hold.start(s.cfg)
 	s.cfg = x.hold.withoutHeldSections(s.cfg)
