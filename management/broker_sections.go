@@ -94,7 +94,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	if store {
 		a.storeRecord(name, plan.Record())
 	}
-	a.compareTexts(name)
+	a.compareTexts(name, plan.StoredText())
 	unchanged = map[string]bool{}
 	for _, s := range steps {
 		unchanged[s.Section.Str("name")] = s.Unchanged && !failed[s.Section]

@@ -286,9 +286,9 @@ func (a *Agent) BrokerFollows(name string, queues []queue.Definition) {
 func (a *Agent) followCluster(name string, queues []queue.Definition) {
 	a.noteLostLeadership(name)
 	a.describeBroker(name) // the cluster's id may be new
-	record := broker.AppliedSectionsIn(queues)
-	a.followStoredText(name, record)
-	f, applied := &a.listOf(name).followed, sections.Applied(record)
+	applied, text := sections.Applied(broker.AppliedSectionsIn(queues))
+	a.followStoredText(name, text)
+	f := &a.listOf(name).followed
 	f.file, f.awaited, f.spellings = a.currentConfig, map[string]bool{}, map[string]string{}
 	needed := map[string]bool{}
 	for _, e := range a.queuesInFile(name) { // a durable queue that was applied and is not in the store was deleted by a request

@@ -15,9 +15,9 @@ func StoredSharedText(record string) *config.SharedText { return sections.Stored
 
 // followStoredText has the server apply the shared text in the store of a cluster's follower, if that supersedes
 // the text of the broker's sections. All members then have the leader's text.
-func (a *Agent) followStoredText(broker, record string) {
+func (a *Agent) followStoredText(broker string, stored *config.SharedText) {
 	s, ok := a.server.(interface{ StoredTextChanged() })
-	if c := a.currentConfig; ok && c.SharedConfiguration() != nil && sections.StoredText(record).Supersedes(c.SharedTextOf(broker)) {
+	if c := a.currentConfig; ok && c.SharedConfiguration() != nil && stored.Supersedes(c.SharedTextOf(broker)) {
 		s.StoredTextChanged()
 	}
 }
@@ -73,15 +73,15 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 		if !a.isInService(name) {
 			continue
 		}
+		plan := a.planFor(name)
 		if text := a.currentConfig.SharedTextOf(name); text != nil {
-			plan := a.planFor(name)
 			if slices.Contains(caughtUp, name) && !plan.NeedsCatchUp(text) {
 				a.warnOfLeftovers(name, plan.Leftovers(a.sectionsOf(name)))
 			}
 			a.storeRecord(name, plan.Record())
 		}
 		lacked := a.listOf(name).lacksText
-		if a.compareTexts(name); lacked != a.listOf(name).lacksText {
+		if a.compareTexts(name, plan.StoredText()); lacked != a.listOf(name).lacksText {
 			a.describeBroker(name)
 		}
 	}
@@ -89,11 +89,10 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 
 // compareTexts lists a problem while the shared text in a broker's store supersedes the router's. A broker without
 // the sections of its store's text does not state its list of names, because that would lack the templates.
-func (a *Agent) compareTexts(broker string) {
+func (a *Agent) compareTexts(broker string, stored *config.SharedText) {
 	key, c := findingKey{outdatedText, "broker/" + broker}, a.currentConfig
-	var stored *config.SharedText
-	if c.SharedConfiguration() != nil {
-		stored = sections.StoredText(a.server.Broker(broker).AppliedSections())
+	if c.SharedConfiguration() == nil {
+		stored = nil
 	}
 	lacksText := stored.Supersedes(c.SharedTextOf(broker))
 	a.listOf(broker).lacksText = lacksText

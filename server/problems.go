@@ -49,7 +49,7 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	for _, p := range s.sharedProblems() {
 		raise(p)
 	}
-	_, _, isShared := s.SharedStatus()
+	isShared := s.shared.isConfigured()
 	s.router.DetectProblems(func(p problem.Problem) {
 		if p.Kind == problem.DistributionChanged && isShared { // without a shared file, an operator has made the change at this router
 			p.Severity = problem.Warning

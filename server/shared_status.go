@@ -14,6 +14,13 @@ import (
 // serial returns the serial of the text in force, or 0.
 func (x *sharedExchange) serial() int64 { return shared.VersionOf(x.inForce.Load()).Serial }
 
+// isConfigured reports whether the router has a sharedConfiguration section.
+func (x *sharedExchange) isConfigured() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.configured
+}
+
 // describeOverriddenFile says that a store's text is in force instead of the router's shared file, or
 // returns "". The caller holds x.mu or Server.reloading.
 func (x *sharedExchange) describeOverriddenFile() string {
@@ -62,10 +69,7 @@ func (s *Server) SharedStatus() (serial int64, fault string, configured bool) {
 			fault = p.Text
 		}
 	}
-	x := &s.shared
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.serial(), fault, x.configured
+	return s.shared.serial(), fault, s.shared.isConfigured()
 }
 
 // sharedSamples returns the metrics of the rollout. They have only the class of a refusal, because

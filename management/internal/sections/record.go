@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 
 	"qdrouter/broker/queue"
+	"qdrouter/config"
 )
 
 // A record is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
@@ -70,7 +71,8 @@ func (r *record) encode() string {
 }
 
 // Applied returns a function that reports whether the text of a record has a section with that definition as applied.
-func Applied(text string) func(*queue.Definition) bool {
-	digests := parseRecord(text).Digests
-	return func(d *queue.Definition) bool { return digests[d.Name] == digestOf(*d) }
+// It also returns the record's shared text, or nil.
+func Applied(text string) (func(*queue.Definition) bool, *config.SharedText) {
+	r := parseRecord(text)
+	return func(d *queue.Definition) bool { return r.Digests[d.Name] == digestOf(*d) }, r.Shared.text()
 }

@@ -34,6 +34,9 @@ func (t storedText) text() *config.SharedText {
 // StoredText returns the shared text in a record, or nil.
 func StoredText(record string) *config.SharedText { return parseRecord(record).Shared.text() }
 
+// StoredText returns the shared text that the store had when the plan started, or nil.
+func (p *Plan) StoredText() *config.SharedText { return p.record.Shared.text() }
+
 // UseSharedFile tells the plan that the router has a sharedConfiguration section. text is the origin of the
 // broker's shared sections, or nil. It must precede the plan's other calls.
 func (p *Plan) UseSharedFile(text *config.SharedText) { p.text = toStored(text) }
@@ -50,7 +53,7 @@ func (p *Plan) isNewer(e *config.Entity) bool {
 // The differences between that and the router's new text are then not edits of the store, so the reload
 // must ask [Plan.CatchesUp] and [Plan.Removes] instead.
 func (p *Plan) NeedsCatchUp(replaced *config.SharedText) bool {
-	return p.record.Shared.text().Supersedes(replaced)
+	return p.StoredText().Supersedes(replaced)
 }
 
 // CatchesUp reports whether a reload applies a shared section. It does if the section differs from the
