@@ -31,14 +31,21 @@ func (r *Router) configFor(text string) *AddressConfig {
 	return cfg
 }
 
-// distributionOf returns the distribution that a new entry for key would get (RT E31).
-func (r *Router) distributionOf(key address.Key) Distribution {
+// configOfKey returns the address configuration that matches key, or nil, and the distribution that a
+// new entry for key would get (RT E31). Only a mobile address has a configuration.
+func (r *Router) configOfKey(key address.Key) (*AddressConfig, Distribution) {
 	if key.Class() == address.Mobile {
 		if cfg := r.configFor(key.Text()); cfg != nil {
-			return cfg.Distribution
+			return cfg, cfg.Distribution
 		}
 	}
-	return r.opts.DefaultDistribution
+	return nil, r.opts.DefaultDistribution
+}
+
+// distributionOf returns the distribution that a new entry for key would get.
+func (r *Router) distributionOf(key address.Key) Distribution {
+	_, dist := r.configOfKey(key)
+	return dist
 }
 
 // AddressConfigs returns the configured addresses in order of creation, or only those with the

@@ -120,12 +120,13 @@ func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32
 		dist = always
 	}
 	co.entrySeq++
-	a := &addressEntry{key: key, dist: dist, byConfig: co.distributionOf(key), priority: priority, order: co.entrySeq}
+	cfg, byConfig := co.configOfKey(key)
+	a := &addressEntry{key: key, dist: dist, byConfig: byConfig, priority: priority, order: co.entrySeq}
 	a.fwd.Store(noForwarding)
 	co.tableMu.Lock()
 	co.table[key] = a
 	co.tableMu.Unlock()
-	co.createFallback(a)
+	co.createFallback(a, cfg)
 	return a
 }
 
@@ -133,13 +134,9 @@ func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32
 // separate entry in the address table, to which the address's forwarding set points.
 
 // createFallback creates the fallback entry of a new address that is configured to have one
-// (RT F42).
-func (co *core) createFallback(a *addressEntry) {
-	if a.key.Class() != address.Mobile || a.key[1] != '0' {
-		return
-	}
-	cfg := co.configFor(a.key.Text())
-	if cfg == nil || !cfg.Fallback {
+// (RT F42). cfg is the address's configuration, or nil.
+func (co *core) createFallback(a *addressEntry, cfg *AddressConfig) {
+	if cfg == nil || !cfg.Fallback || a.key[1] != '0' {
 		return
 	}
 	a.fallback = co.ensureAddress(address.MobileKey(address.FallbackPhase, a.key.Text()), Balanced, int32(cfg.Priority))
