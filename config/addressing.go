@@ -14,6 +14,13 @@ type addressingChecker struct {
 	addresses map[string]bool        // exchange addresses seen so far
 	bindings  map[[4]string]bool
 	warnings  []Warning
+	skipped   skipReason // why the last invalid entity was skipped
+}
+
+// A skipReason says why an entity is invalid, without the rest of 1.19's warning.
+type skipReason struct {
+	text        string
+	isDuplicate bool // an earlier address section has the same pattern
 }
 
 func newAddressingChecker() *addressingChecker {
@@ -54,11 +61,12 @@ func (c *addressingChecker) check(e *Entity) bool {
 
 // refuse records why an entity cannot be created (CFG D6), and returns false.
 func (c *addressingChecker) refuse(e *Entity, reason string) bool {
-	return c.warn("AGENT", "error", "Error performing CREATE of %s: %s", e.Type.LongName, reason)
+	return c.warn(skipReason{text: reason}, "AGENT", "error", "Error performing CREATE of %s: %s", e.Type.LongName, reason)
 }
 
 // warn records a warning. It returns false, so that a check can return its result to drop the entity.
-func (c *addressingChecker) warn(module, level, format string, args ...any) bool {
+func (c *addressingChecker) warn(reason skipReason, module, level, format string, args ...any) bool {
+	c.skipped = reason
 	c.warnings = append(c.warnings, Warning{Module: module, Level: level, Text: fmt.Sprintf(format, args...), Kind: SkippedSection})
 	return false
 }
@@ -70,12 +78,14 @@ func (c *addressingChecker) accept(e *Entity, what string, fault error) bool {
 	case nil:
 		return true
 	case address.ErrBoth:
-		return c.warn("ROUTER", "warning", "Cannot set both 'prefix' and 'pattern': ignoring %s %s, %s", what, e.Str("prefix"), e.Str("pattern"))
+		const text = "Cannot set both 'prefix' and 'pattern'"
+		return c.warn(skipReason{text: text}, "ROUTER", "warning", text+": ignoring %s %s, %s", what, e.Str("prefix"), e.Str("pattern"))
 	case address.ErrNeither:
 		if e.Type.Name == "router.config.linkRoute" {
 			what += " address"
 		}
-		return c.warn("ROUTER", "warning", "Must set either 'prefix' or 'pattern' attribute: ignoring %s", what)
+		const text = "Must set either 'prefix' or 'pattern' attribute"
+		return c.warn(skipReason{text: text}, "ROUTER", "warning", text+": ignoring %s", what)
 	case address.ErrPrefixTokens, address.ErrPatternTokens:
 		return c.refuse(e, "Invalid prefix or pattern")
 	case address.ErrPriority:
@@ -92,7 +102,8 @@ func (c *addressingChecker) checkOneSelector(e *Entity) bool {
 	if !e.Has("connection") || !e.Has("containerId") {
 		return true
 	}
-	return c.warn("ROUTER_CORE", "error", "Error configuring linkRoute: Both connection and containerId cannot be specified. Specify only one")
+	const text = "Error configuring linkRoute: Both connection and containerId cannot be specified. Specify only one"
+	return c.warn(skipReason{text: text}, "ROUTER_CORE", "error", text)
 }
 
 // checkAddress reports whether an address section is valid and its pattern is not a duplicate.
@@ -105,7 +116,8 @@ func (c *addressingChecker) checkAddress(e *Entity) bool {
 	if !c.accept(e, "configured address", err) {
 		return false
 	}
-	return c.patterns.Add(pattern, true) || c.warn("ERROR", "error", "Already exists: Duplicate pattern '%s' not added to parse tree", pattern)
+	return c.patterns.Add(pattern, true) ||
+		c.warn(skipReason{isDuplicate: true}, "ERROR", "error", "Already exists: Duplicate pattern '%s' not added to parse tree", pattern)
 }
 
 // AddressSettings returns the settings of a router.config.address, which the caller validates with Check. By default a waypoint has

@@ -334,10 +334,8 @@ func (l *loader) parse(file string, format Format, data []byte) {
 func (l *loader) keepAddressing(c *addressingChecker, e *Entity) bool {
 	before := len(c.warnings)
 	kept := c.keep(e)
-	if e.shared {
-		for _, w := range c.warnings[before:] {
-			l.problems = append(l.problems, skippedAsProblem(e, w))
-		}
+	if e.shared && !kept {
+		l.problems = append(l.problems, skippedAsProblem(e, c.skipped))
 		c.warnings = c.warnings[:before]
 	}
 	return kept

@@ -179,16 +179,14 @@ func (c *Config) RemovedBy(next *Config) *Entity {
 	return nil
 }
 
-// skippedAsProblem returns the error for a shared section that a router's own file would skip with the
-// warning w, which has 1.19's wording.
-func skippedAsProblem(e *Entity, w Warning) *Problem {
+// skippedAsProblem returns the error for a shared section that a router's own file would skip with a warning.
+func skippedAsProblem(e *Entity, reason skipReason) *Problem {
+	if !reason.isDuplicate {
+		return e.Problem("", "", reason.text)
+	}
 	attr := "prefix"
 	if !e.Has(attr) {
 		attr = "pattern"
 	}
-	if strings.HasPrefix(w.Text, "Already exists") {
-		return e.Problem(attr, "", fmt.Sprintf("an earlier address section for one of the same routers also has '%s'", e.Str(attr)))
-	}
-	text, _, _ := strings.Cut(strings.TrimPrefix(w.Text, "Error performing CREATE of "+e.Type.LongName+": "), ": ignoring ")
-	return e.Problem("", "", text)
+	return e.Problem(attr, "", fmt.Sprintf("an earlier address section for one of the same routers also has '%s'", e.Str(attr)))
 }

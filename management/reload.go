@@ -156,6 +156,17 @@ func (k *entityKind) isReloadable() bool {
 	return k.hasObjects()
 }
 
+// A sectionError says why a reload refuses a section.
+type sectionError struct {
+	section *config.Entity
+	text    string
+}
+
+func (e sectionError) Error() string { return e.text + placeOf(e.section) }
+
+// File returns the path of the file that has the section.
+func (e sectionError) File() string { return e.section.File }
+
 // checkReload returns the name conflicts between the changed sections and the existing entities, including those created by
 // request.
 func (a *Agent) checkReload(changes []change) error {
@@ -171,7 +182,7 @@ func (a *Agent) checkReload(changes []change) error {
 			continue
 		}
 		if err := names.Check(c.after); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %s%s", c.key, oneLine(err), placeOf(c.after)))
+			errs = append(errs, sectionError{c.after, c.key + ": " + oneLine(err)})
 		}
 		names.Add(c.after)
 	}

@@ -53,7 +53,7 @@ func (a *Agent) checkQueueChanges(changes []change) error {
 		case c.after == nil:
 			delete(brokers[owner], name)
 		case sections.TypeOf(q.Definition) != c.kind.Name:
-			errs = append(errs, fmt.Errorf("%s %s: a %s has that name; delete it first%s", c.kind.Name, c.key, sections.TypeOf(q.Definition), placeOf(c.after)))
+			errs = append(errs, sectionError{c.after, fmt.Sprintf("%s %s: a %s has that name; delete it first", c.kind.Name, c.key, sections.TypeOf(q.Definition))})
 		}
 	}
 	return errors.Join(errs...)

@@ -185,7 +185,7 @@ func (s *Server) noteRefusedFile(own *config.Config, err error) {
 		file = own.SharedConfiguration().Str("file")
 	}
 	if err != nil {
-		if file == "" || !strings.Contains(err.Error(), file) {
+		if file == "" || !isLocatedIn(err, file) {
 			return
 		}
 		refusal = fmt.Sprintf("has refused %s, and keeps its previous text: %s", file, summarizeErrors(err))
@@ -193,6 +193,21 @@ func (s *Server) noteRefusedFile(own *config.Config, err error) {
 	s.shared.mu.Lock()
 	defer s.shared.mu.Unlock()
 	s.shared.fileRefusal = refusal
+}
+
+// isLocatedIn reports whether err, or an error that it wraps, is about the file at path or one of its sections.
+func isLocatedIn(err error, path string) bool {
+	switch e := err.(type) {
+	case *config.FileError:
+		return e.Path == path
+	case *config.Problem:
+		return e.File == path
+	case interface{ File() string }: // the agent's refusal of a section
+		return e.File() == path
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), func(err error) bool { return isLocatedIn(err, path) })
+	}
+	return err != nil && isLocatedIn(errors.Unwrap(err), path)
 }
 
 // withSharedForReload returns a reloaded own file merged with its shared text: the file of a source,
