@@ -16,10 +16,10 @@ const MaxSharedSize = 1 << 20
 
 // A SharedText is one version of the network's shared file (CFG 2.8). It is immutable.
 type SharedText struct {
-	Name   string // of the file; it selects the format, and locates errors
+	Name   string // the file's name, which selects the format and locates errors
 	Data   []byte
 	Serial int64
-	Digest string // equal for texts that differ at most in encoding and line ends
+	Digest string // a hash that is equal for texts that differ at most in encoding and line ends
 
 	version *Entity
 }

@@ -23,7 +23,7 @@ func (t *SharedText) Check() ([]Warning, error) {
 	l.tryShared(t.Name, slices.DeleteFunc(slices.Clone(sections), func(s *sharedSection) bool { return !s.selects(anyID) }), anyID)
 
 	byPattern := map[string][]*sharedSection{}
-	var general []*sharedSection // those that may select a router without listing its id, and conflict there
+	var general []*sharedSection // the sections that may select a router without listing its id, and conflict there
 	isIndependent := independentSections(sections)
 	for _, s := range sections {
 		for _, pattern := range s.routers {

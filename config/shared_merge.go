@@ -17,7 +17,7 @@ type mergeTarget struct {
 	id      string
 	brokers []string
 	members map[string][]string // the routers of each clustered broker, as far as the file names them
-	taken   map[string]*Entity  // by the results of overrideKeys
+	taken   map[string]*Entity  // the own file's sections, by the results of overrideKeys
 }
 
 func newMergeTarget(own []*Entity) *mergeTarget {

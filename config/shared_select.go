@@ -20,10 +20,10 @@ var sharedSectionNames = []string{"address", "linkRoute", "autoLink", "queue", "
 // A sharedSection is a section of a shared file, without its attribute routers.
 type sharedSection struct {
 	*section
-	index       int      // its position in the file
+	index       int      // the section's position in the file
 	routers     []string // id patterns; nil = all routers
 	routersLine int
-	slips       []lineWarning // only a router that the section selects reports them
+	slips       []lineWarning // likely mistakes, which only a router that the section selects reports
 }
 
 // selects reports whether the section applies to the router with this id.

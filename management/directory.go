@@ -81,9 +81,9 @@ func (noDirectory) PrepareNextHops([]router.Binding) (func() bool, func()) {
 type brokerList struct {
 	opened       *broker.Broker         // the instance whose queues were restored; a cluster's leader has a new one for each term
 	fromTemplate map[directory.Key]bool // the listed templates, and their queues that are listed by name
-	outdated     bool                   // its header or templates may have changed
+	outdated     bool                   // the broker's header or templates may have changed
 	lacksText    bool                   // the configuration lacks the sections of the shared text in the broker's store
-	followed     followedStore          // while it is a cluster's follower
+	followed     followedStore          // the state of the store while the broker is a cluster's follower
 }
 
 func (a *Agent) listOf(broker string) *brokerList {

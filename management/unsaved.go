@@ -22,18 +22,18 @@ import (
 type saveState string
 
 const (
-	saved          saveState = "saved"   // the file or a store brings it back as it is
-	unsavedCreated saveState = "created" // a request has created it, and it is lost
-	unsavedChanged saveState = "changed" // it returns to the settings of its section
-	unsavedDeleted saveState = "deleted" // a request has deleted it, and its section creates it again
+	saved          saveState = "saved"   // the file or a store restores the entity unchanged
+	unsavedCreated saveState = "created" // a request has created the entity, and a restart loses it
+	unsavedChanged saveState = "changed" // the entity returns to the settings of its section
+	unsavedDeleted saveState = "deleted" // a request has deleted the entity, and its section creates it again
 )
 
 // A definedEntity is an entity that an operator has written into the file or has requested.
 type definedEntity struct {
 	kind    *entityKind
-	key     string // see sectionKey
+	key     string // the entity's key across reloads; see sectionKey
 	state   saveState
-	section *config.Entity // its section in the file, or nil
+	section *config.Entity // the entity's section in the file, or nil
 
 	// settings returns the entity with the attributes that define it as Given. It needs a.mu, and is nil
 	// for a deleted entity.

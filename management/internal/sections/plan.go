@@ -9,7 +9,7 @@ import (
 type Store struct {
 	Broker    string
 	Clustered bool
-	Record    string // the last result of [Plan.History] or [Plan.Record] that it has stored; "" = none
+	Record    string // the last result of [Plan.History] or [Plan.Record] that the broker has stored; "" = none
 }
 
 // A Plan is one start, reload or retry at one broker.
@@ -17,10 +17,10 @@ type Plan struct {
 	host      Host
 	broker    string
 	clustered bool
-	readAt    int64      // of the file
+	readAt    int64      // when the file was read, in Unix milliseconds
 	text      storedText // the text of the broker's shared sections, or the record's text if the router shares no file
 	record    *record
-	queues    map[string]*Queue // nil until stored needs them
+	queues    map[string]*Queue // the broker's queues by name; nil until [Plan.stored] reads them
 }
 
 // NewPlan returns a plan for a file that was read at readAt, in Unix milliseconds.
@@ -40,18 +40,18 @@ func (p *Plan) stored() map[string]*Queue {
 // A Step says what to do with one section of the file.
 type Step struct {
 	Section *config.Entity
-	Apply   *config.Entity // what to apply in its place; nil = the store is kept
-	Err     error          // why it defines nothing
+	Apply   *config.Entity // the section to apply in place of Section; nil = the store is kept
+	Err     error          // why the section defines nothing
 
 	// These are set only by [Plan.Start].
-	Unchanged    bool // applying it changes nothing in the store
+	Unchanged    bool // applying the section changes nothing in the store
 	Resolved     bool // a failure at this router is out of date, because another leader may have applied the section
-	AwaitsReload bool // the next reload must apply it, even without an edit
+	AwaitsReload bool // the next reload must apply the section, even without an edit
 
 	wanted             *queue.Definition
-	stored             *Queue // nil = none
-	digest             string // of wanted
-	failed, superseded bool   // see failureOf
+	stored             *Queue // the stored queue with the section's name; nil = none
+	digest             string // the digest of wanted
+	failed, superseded bool   // the results of failureOf for the section
 }
 
 // newStep compares a section with the store and the record.
@@ -73,7 +73,7 @@ func (p *Plan) History() string {
 	}
 	stored := *r
 	if !r.found {
-		stored.Digests = nil // which still tells the next start or leader that no section has been applied
+		stored.Digests = nil // nil digests tell the next start or leader that no section has been applied
 	}
 	return stored.encode()
 }

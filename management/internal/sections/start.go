@@ -105,7 +105,7 @@ func (p *Plan) FinishStart(steps []*Step, failed map[*config.Entity]bool) (lefto
 		maps.Copy(next.digests, next.retried)
 	}
 	if maps.Equal(next.digests, r.Digests) && maps.Equal(next.failures, r.Failed) {
-		return leftovers, r.found || p.text.Serial > 0 // its settings may have changed
+		return leftovers, r.found || p.text.Serial > 0 // the record's settings or shared text may have changed
 	}
 	r.Digests, r.Failed = next.digests, next.failures
 	if r.found && p.isFileNewer() {
@@ -117,7 +117,7 @@ func (p *Plan) FinishStart(steps []*Step, failed map[*config.Entity]bool) (lefto
 // results collects the next Digests and Failed of a record.
 type results struct {
 	digests, failures map[string]string
-	retried           map[string]string // the digests of the sections that count whatever the age of the file: retried and shared ones
+	retried           map[string]string // the digests of retried and shared sections, which are recorded even if the file is older than the last edit
 }
 
 func (p *Plan) noteResult(next results, s *Step, failed bool) {

@@ -71,10 +71,10 @@ type Directory interface {
 // A Registry is one router's state of unique client ids.
 type Registry struct {
 	host        Host
-	names       Directory // nil until ChooseRegistrar
+	names       Directory // the directory that names the registrar; nil until ChooseRegistrar
 	router      string
 	table       table
-	provisional map[*Remote]struct{} // the claims addressed to a site, which end when the registrar changes
+	provisional map[*Remote]struct{} // other routers' claims that are addressed to a site; they end when the registrar changes
 	own         map[*Claim]struct{}  // the claims of this router's own clients
 	registrar   queuelink.Host       // a broker whose router decides for the network; "" = none is online
 }

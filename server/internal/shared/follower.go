@@ -28,20 +28,20 @@ type Follower struct {
 	held    Version
 	sources []*sourceState
 
-	fetchAt       time.Time     // no text is requested earlier
+	fetchAt       time.Time     // the earliest time of the next request for a text
 	fetchPause    time.Duration // the pause before fetchAt
-	fetchingSince time.Time     // the first fetch since the last text arrived; zero = none
-	fetches       int           // since the last text arrived
+	fetchingSince time.Time     // the time of the first fetch since the last text arrived; zero = none
+	fetches       int           // the number of fetches since the last text arrived
 }
 
 // A sourceState is what a follower knows of one source.
 type sourceState struct {
 	id          string
-	offered     Version // in its last answer
-	refusal     Refusal // of the last text that it has offered and the follower has refused
+	offered     Version // the version in the source's last answer
+	refusal     Refusal // the follower's last refusal of a text that the source has offered
 	askAt       time.Time
-	pause       time.Duration // before askAt, if the last request is unanswered
-	silentSince time.Time     // the oldest unanswered request; zero = none
+	pause       time.Duration // the pause before askAt, if the last request is unanswered
+	silentSince time.Time     // the time of the oldest unanswered request; zero = none
 }
 
 // A Refusal says why a follower does not apply a text.

@@ -21,17 +21,17 @@ const (
 // A Request asks a source for its version.
 type Request struct {
 	ReplyTo   string // the follower's own address for the shared file
-	ID        string // random, so that only a router that has seen the request can answer
+	ID        string // a random id, so that only a router that has seen the request can answer
 	WantsText bool
 }
 
 // A Reply is a source's answer or announcement.
 type Reply struct {
-	ID     string // of the follower's last request
+	ID     string // the id of the follower's last request
 	Source string
 	Version
 	Announcement bool
-	Name         string // of the file, if the reply has the text
+	Name         string // the shared file's name, if the reply has the text
 	Packed       []byte // the result of [Pack]; nil = the reply has no text
 }
 
