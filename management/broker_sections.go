@@ -43,7 +43,7 @@ func (a *Agent) planWith(name string, file *config.Config) *sections.Plan {
 	s := sections.Store{Broker: name, Clustered: a.server.Cluster(name) != nil, Record: a.server.Broker(name).AppliedSections()}
 	plan := sections.NewPlan(sectionHost{a}, s, a.entities.fileReadAt)
 	if file != nil && file.SharedConfiguration() != nil {
-		plan.UseSharedFile(file.Shared)
+		plan.UseSharedFile(file.SharedTextOf(name))
 	}
 	return plan
 }
@@ -94,7 +94,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	if store {
 		a.storeRecord(name, plan.Record())
 	}
-	a.compareTexts(name)
+	a.compareTexts(name, plan.StoredText())
 	unchanged = map[string]bool{}
 	for _, s := range steps {
 		unchanged[s.Section.Str("name")] = s.Unchanged && !failed[s.Section]

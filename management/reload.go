@@ -12,7 +12,6 @@ import (
 	"qdrouter/address"
 	"qdrouter/config"
 	"qdrouter/internal/problem"
-	"qdrouter/management/internal/sections"
 )
 
 // A Reload is the result of reloading the configuration.
@@ -149,13 +148,24 @@ func removalsFirst(changes []change) []change {
 // isReloadable reports whether the sections of a type can change while the router runs.
 func (k *entityKind) isReloadable() bool {
 	switch {
-	case k.Name == "log", k.Name == "policy", k.Name == "sharedConfiguration", sections.IsListed(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
+	case k.Name == "log", k.Name == "policy", k.Name == "sharedConfiguration", k.isOfBroker():
 		return true
 	case isStored(k.EntityType):
 		return k.Allows(opCreate) && k.Allows(opDelete)
 	}
 	return k.hasObjects()
 }
+
+// A sectionError says why a reload refuses a section.
+type sectionError struct {
+	section *config.Entity
+	text    string
+}
+
+func (e sectionError) Error() string { return e.text + placeOf(e.section) }
+
+// File returns the path of the file that has the section.
+func (e sectionError) File() string { return e.section.File }
 
 // checkReload returns the name conflicts between the changed sections and the existing entities, including those created by
 // request.
@@ -172,7 +182,7 @@ func (a *Agent) checkReload(changes []change) error {
 			continue
 		}
 		if err := names.Check(c.after); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %s%s", c.key, oneLine(err), placeOf(c.after)))
+			errs = append(errs, sectionError{c.after, c.key + ": " + oneLine(err)})
 		}
 		names.Add(c.after)
 	}

@@ -53,7 +53,7 @@ func (a *Agent) checkQueueChanges(changes []change) error {
 		case c.after == nil:
 			delete(brokers[owner], name)
 		case sections.TypeOf(q.Definition) != c.kind.Name:
-			errs = append(errs, fmt.Errorf("%s %s: a %s has that name; delete it first%s", c.kind.Name, c.key, sections.TypeOf(q.Definition), placeOf(c.after)))
+			errs = append(errs, sectionError{c.after, fmt.Sprintf("%s %s: a %s has that name; delete it first", c.kind.Name, c.key, sections.TypeOf(q.Definition))})
 		}
 	}
 	return errors.Join(errs...)
@@ -149,10 +149,13 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 	}
 }
 
+// storeAttributes are the settings of a broker that only a restart applies.
+var storeAttributes = []string{"dataDir", "sync"}
+
 // withRunningStore returns a copy of a broker's section with the running values of the settings that
 // need a restart, and the names of those that differ.
 func withRunningStore(section, running *config.Entity) (_ *config.Entity, kept []string) {
-	for _, name := range []string{"dataDir", "sync"} {
+	for _, name := range storeAttributes {
 		if running.Attrs[name] != section.Attrs[name] {
 			kept = append(kept, name)
 		}
@@ -288,8 +291,8 @@ func (p reloadPlans) of(e *config.Entity) *sections.Plan {
 func (a *Agent) planEdits(file *config.Config, changes []change) (reloadPlans, sectionSteps) {
 	plans, steps := a.newReloadPlans(file), sectionSteps{}
 	for _, c := range changes {
-		switch b := a.server.Broker(c.section().Str("broker")); {
-		case b == nil || b.Where() != nil:
+		switch {
+		case a.runningBroker(c.section().Str("broker")) == nil:
 		case c.after == nil:
 			plans.of(c.before).Forget(c.before)
 		default:

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"qdrouter/config"
-	"qdrouter/management/internal/sections"
 )
 
 // This file finds the changes of a reload, and describes them for a dry run.
@@ -41,7 +40,7 @@ func (a *Agent) diffOthers(file *config.Config, c *reloadChanges) error {
 			c.vhosts = append(c.vhosts, a.diffSections(file, k, a.entities.unapplied)...)
 		case k.Name == "broker":
 			c.brokers = a.diffSections(file, k, a.entities.unapplied)
-		case sections.IsListed(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
+		case k.isOfBroker():
 			c.stored = append(c.stored, a.diffSections(file, k, a.entities.unapplied)...)
 		case !k.hasObjects() && k.isReloadable():
 			c.entities = append(c.entities, a.diffSections(file, k, a.entities.unapplied)...)
@@ -53,7 +52,8 @@ func (a *Agent) diffOthers(file *config.Config, c *reloadChanges) error {
 	if a.currentConfig.Shared == nil && file.HasSameOwnFile(a.currentConfig) && file.Shared != nil {
 		return err // a follower's first text has no predecessor to keep, so its conflicting queues fail singly, as at a start
 	}
-	return errors.Join(err, a.checkQueueChanges(c.stored))
+	stored, _ := a.catchUpShared(file, slices.Clone(c.stored)) // a section that is not applied cannot conflict with the store
+	return errors.Join(err, a.checkQueueChanges(stored))
 }
 
 // PlanReload returns what [Agent.Reload] would do, or why it would refuse the file, and changes nothing.
