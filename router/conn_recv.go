@@ -434,7 +434,7 @@ func (lc *lockedConn) registerDelivery(m *message, b *batch) {
 	if m.span != nil {
 		lc.attachSpan(d, m.span)
 	}
-	d.kib = m.countLarge()
+	in.window.large.add(d, m.largeKiB())
 	in.counts.Unsettled++
 	in.sess.inDispositionCache.invalidate(d.id)
 	in.sess.in.Put(d.id, d)

@@ -28,7 +28,6 @@ type delivery struct {
 	kept           bool   // the message is retained until its queue settles it; see sessionResumption.kept
 	concluded      bool   // the external broker has this delivery's outcome, and gets no further disposition
 	arriving       bool   // the message's last frame has yet to be handled
-	kib            uint16 // the message's part of its sender's largeKiB; see message.countLarge
 
 	account   *outcomeCounts // the address's counters for the sender's outcome, or nil; set by countOffered
 	multicast *multicast     // combines the outcomes of several copies; retained when the delivery is recycled
@@ -195,7 +194,7 @@ func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 	}
 	d.prev = nil
 	d.next = nil
-	in.uncountLarge(&d.kib)
+	in.window.large.remove(d)
 	in.counts.Unsettled--
 	in.sess.in.Take(d.id)
 }

@@ -147,7 +147,8 @@ func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 		}
 		m.in.window.noteCopyTo(l.out.conn, creditTo.isSet() && l.a.hasOneConsumerPerMessage())
 		if creditTo.isSet() {
-			creditTo.kib = m.countLarge()
+			creditTo.kib = m.largeKiB()
+			m.in.window.large.change(int32(creditTo.kib))
 		}
 		cr.r.sendCopy(l, s, creditTo, cr.b)
 		creditTo = creditHold{}

@@ -2,6 +2,7 @@ package router
 
 import (
 	"math"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/internal/base/bufpool"
@@ -25,7 +26,7 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	if isCounted {
 		each := queuedSize(int(w.BytesOf(1)))
 		if count := in.held() - w.heldBack.messages - int(oneIf(in.amqp.IsArriving())); count > 0 {
-			state.Bytes = max(int64(each)*int64(count), int64(w.largeKiB.Load())<<10-int64(w.heldBack.bytes))
+			state.Bytes = max(int64(each)*int64(count), int64(w.large.kib.Load())<<10-int64(w.heldBack.bytes))
 		}
 	}
 	if a != nil {
@@ -48,13 +49,19 @@ func queuedSize(size int) int {
 	return size
 }
 
-// minLargeSize is the size in bytes from which an anonymous sender's message is counted by its own size.
-const minLargeSize = 2 << 10
+// largeMessages sums the large messages of an anonymous sender that hold credit. The mean size cannot
+// tell what such a sender has in flight: its small messages may all end at once, while its large ones
+// wait for another consumer.
+type largeMessages struct {
+	kib       atomic.Int32
+	unsettled map[*delivery]uint16 // each unsettled message's part of kib; guarded by the connection's lock
+}
 
-// countLarge adds an anonymous sender's large message to that sender's largeKiB, and returns the KiB
-// to give to [inLink.uncountLarge] when the message no longer holds credit. The mean size cannot tell
-// what such a sender has in flight: its small messages may all end at once, while its large ones wait.
-func (m *message) countLarge() (kib uint16) {
+// minLargeSize is the size in bytes from which largeMessages counts a message.
+const minLargeSize = 4 << 10
+
+// largeKiB returns the message's part of its sender's largeMessages, which is 0 for most messages.
+func (m *message) largeKiB() uint16 {
 	in, size := m.in, len(m.payload)
 	if size < minLargeSize || !in.anonymous || in.fromRouter {
 		return 0
@@ -62,16 +69,33 @@ func (m *message) countLarge() (kib uint16) {
 	if m.incomplete {
 		size = max(size, in.window.lastStreamSize)
 	}
-	kib = uint16(min(queuedSize(size)>>10, math.MaxUint16))
-	in.window.largeKiB.Add(int32(kib))
-	return kib
+	return uint16(min(queuedSize(size)>>10, math.MaxUint16))
 }
 
-// uncountLarge takes a message's KiB off the sender's largeKiB, and sets them to 0.
-func (in *inLink) uncountLarge(kib *uint16) {
-	if *kib != 0 {
-		in.window.largeKiB.Add(-int32(*kib))
-		*kib = 0
+// change adds kib, which may be negative, to the sum.
+func (l *largeMessages) change(kib int32) {
+	if kib != 0 {
+		l.kib.Add(kib)
+	}
+}
+
+// add counts the unsettled delivery d, unless kib is 0.
+func (l *largeMessages) add(d *delivery, kib uint16) {
+	if kib == 0 {
+		return
+	}
+	if l.unsettled == nil {
+		l.unsettled = map[*delivery]uint16{}
+	}
+	l.unsettled[d] = kib
+	l.change(int32(kib))
+}
+
+// remove stops counting the unsettled delivery d, if it counts.
+func (l *largeMessages) remove(d *delivery) {
+	if len(l.unsettled) > 0 {
+		l.change(-int32(l.unsettled[d]))
+		delete(l.unsettled, d)
 	}
 }
 

@@ -27,7 +27,7 @@ type creditHold struct {
 	in      *inLink     // the link on which the message arrived
 	id      amqp.Serial // the message's delivery id on that link, if tracked is set
 	tracked bool        // the previous router waits for the message's settlement
-	kib     uint16      // the message's part of its sender's largeKiB; see message.countLarge
+	kib     uint16      // the message's part of its sender's largeMessages
 }
 
 // isSet reports whether h refers to a link.
@@ -44,7 +44,7 @@ func (b *batch) releaseHold(h creditHold) {
 		b.settleTracked(h.in, h.id)
 	}
 	if h.isSet() && !h.in.fromRouter {
-		h.in.uncountLarge(&h.kib)
+		h.in.window.large.change(-int32(h.kib))
 		b.returnCredit(h.in, false)
 	}
 }

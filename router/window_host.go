@@ -23,7 +23,7 @@ type senderWindow struct {
 	flight budget.Flight // the messages in flight through other routers; guarded by the connection's lock
 	// heldBack counts what waits in the reader, and is not in flight yet. The connection's lock guards it.
 	heldBack struct{ messages, bytes int }
-	largeKiB atomic.Int32 // the size of an anonymous sender's large messages that hold credit
+	large    largeMessages
 
 	// size is the whole window in messages, published for the connections of the sender's broker
 	// links. It is 0 unless the path has been found to be long, or a large linkCapacity is
@@ -204,7 +204,7 @@ func (lc *lockedConn) endEnlargement(in *inLink) {
 	count := in.pending()
 	for d := in.first; d != nil; d = d.next {
 		d.creditAdvanced = true
-		in.uncountLarge(&d.kib)
+		in.window.large.remove(d)
 	}
 	in.advancedUnsettled.Add(int32(count))
 	in.window.Reset(&lc.r.windows)
