@@ -6,6 +6,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/config"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/tap"
 	"qdrouter/linkroute"
 	"qdrouter/router"
 )
@@ -201,6 +202,10 @@ func newKinds() []*entityKind {
 		"reconnect": {
 			rows: reconnectRows, live: true,
 			coreOps: objectOps(createReconnect, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteReconnect(id) }),
+		},
+		tap.EntityType: {
+			rows: tapRows, live: true,
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead, opCreate: createTap, opDelete: deleteTap, tap.GetLines: getTapLines},
 		},
 		"problem": {
 			rows: problemRows, live: true,

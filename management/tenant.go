@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
+	"qdrouter/internal/tap"
 	"qdrouter/management/internal/sections"
 )
 
@@ -45,6 +46,7 @@ var tenantRules = map[string]tenantRule{
 	"router.config.linkRoute": {owned: ownedByAddress("prefix", "pattern")},
 	"router.config.autoLink":  {owned: ownedByAddress("address")},
 	"router.config.exchange":  {owned: ownedByAddress("address")},
+	tap.EntityType:            {ownTaps, map[string]tenantCheck{opCreate: checkOwnAttributes("address"), opDelete: nil, tap.GetLines: nil}},
 	// The table has only the routes of the requester's connection.
 	"router.connection.linkRoute": {everyRow, map[string]tenantCheck{opCreate: checkOwnAttributes("pattern"), opDelete: nil}},
 }
@@ -163,6 +165,15 @@ func ownedByAddress(attributes ...string) ownership {
 		return func(i int) bool {
 			return slices.ContainsFunc(attributes, func(name string) bool { return p.Owns(address.Plain(scalarText(rows.Value(i, name)))) })
 		}
+	}
+}
+
+// ownTaps is the ownership that selects the taps of the tenant's users, and not an operator's taps of
+// the tenant's addresses.
+func ownTaps(a *Agent, p *access.Permissions, rows table) func(int) bool {
+	isOwnAddress := ownedByAddress("address")(a, p, rows)
+	return func(i int) bool {
+		return isOwnAddress(i) && strings.HasPrefix(scalarText(rows.Value(i, "user")), string(p.Space))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/tap"
 	"qdrouter/internal/testkit/alloctest"
 	"qdrouter/internal/testkit/testsize"
 )
@@ -198,6 +199,27 @@ func BenchmarkTraced(b *testing.B) {
 			}
 			if tt.on {
 				g.r.SetTracing(&Tracing{Share: 1, Done: func(*Span) {}})
+			}
+			m := newMill(b, g, 1, 1, millAddress, "", false, 100)
+			m.round(b)
+			b.ReportAllocs()
+			for b.Loop() {
+				m.round(b)
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*readMessages), "ns/msg")
+		})
+	}
+}
+
+// BenchmarkTapped measures the cost of a tap. The tap of the address is full, as at any high rate.
+func BenchmarkTapped(b *testing.B) {
+	for _, tt := range [][2]string{{"no tap", ""}, {"another address", "other"}, {"the address", millAddress}} {
+		b.Run(tt[0], func(b *testing.B) {
+			g := newRig(b, nil)
+			g.strip = true
+			if tt[1] != "" {
+				t, _ := g.r.Taps().Open("t", tap.Selection{Address: tt[1], Replies: true}, tap.Owner{}, func(string) bool { return true })
+				defer g.r.Taps().Close(t)
 			}
 			m := newMill(b, g, 1, 1, millAddress, "", false, 100)
 			m.round(b)

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/base/bufpool"
+	"qdrouter/internal/tap"
 	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/deflate"
 	"qdrouter/router/internal/outbox"
@@ -40,6 +41,7 @@ type connReader struct {
 	congestedBytes int // output that this reader has added to congested connections since it last waited
 
 	tracing     *Tracing        // the tracing settings for the current read; nil = tracing is off
+	taps        []*tap.Tap      // the taps that are open during the current read
 	disallowed  *Disallowed     // why policy has ended the connection, or nil
 	leavePolicy func()          // removes the connection from the policy's counts
 	clientID    *clientid.Claim // reserves the connection's unique client id; nil if it has none
@@ -55,7 +57,7 @@ func (c *Conn) Begin() {
 		c.reader.b.setTime(c.r.now())
 	}
 	c.lastRead.Store(c.reader.b.now)
-	c.reader.tracing = c.r.tracing.Load()
+	c.reader.tracing, c.reader.taps = c.r.tracing.Load(), c.r.taps.All()
 	if want := c.trace.Load(); want != (c.locked.eng.Trace != nil) {
 		lc := c.lock()
 		lc.eng.Trace = nil

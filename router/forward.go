@@ -20,10 +20,16 @@ type leg struct {
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles
 // or drops it.
 func (cr *connReader) routeMessage(m *message) {
+	if m.held && len(cr.taps) > 0 {
+		cr.tapMessage(m, nil)
+	}
 	if m.held || (m.in.isRouted() && m.in.pair.toCoordinator && cr.holdCommand(m)) {
 		return
 	}
 	legs := cr.planLegs(m, cr.b.legs[:0])
+	if len(cr.taps) > 0 {
+		cr.tapMessage(m, legs)
+	}
 	if m.state != nil {
 		cr.trackExternalWork(m, legs)
 	}

@@ -53,6 +53,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
 	linkIsEnding := out.closed || (out.isRouted() && out.pair.pendingDetach != nil)
 	if linkIsEnding || lc.dead {
+		o.span.noteDropped()
 		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		return
 	}
@@ -90,6 +91,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		return
 	}
 	if !lc.canQueue(o, b) {
+		o.span.noteDropped()
 		lc.noteLateWork(out, o.state)
 		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
 		lc.refreshQueueEnd(&out.link, b) // the message has not used its credit

@@ -292,6 +292,9 @@ func (cr *connReader) routePartial(p *partialDelivery, m *message) {
 		cr.logMessage("Received", in.amqp.Name, in.source, string(in.targetAddress), m.payload, !m.incomplete)
 	}
 	legs := cr.planLegs(m, nil)
+	if len(cr.taps) > 0 {
+		cr.tapMessage(m, legs)
+	}
 	if m.span != nil {
 		m.span.recordLegs(m, legs)
 		defer m.span.unref()

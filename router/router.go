@@ -13,6 +13,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/tap"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/clientid"
@@ -39,10 +40,11 @@ type Router struct {
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
 	consumerOutcomes consumerOutcomes
 	traceAll         atomic.Bool
-	limitedLinks     atomic.Int32            // the number of open links that an interior router's rate limit slows
-	limitedUntil     atomic.Int64            // until when an edge router still counts as rate-limited; see limitedFor
-	stopping         atomic.Bool             // Close has been called
-	shardPolls       atomic.Int32            // the number of running timers that poll the shards of external queues
+	limitedLinks     atomic.Int32 // the number of open links that an interior router's rate limit slows
+	limitedUntil     atomic.Int64 // until when an edge router still counts as rate-limited; see limitedFor
+	stopping         atomic.Bool  // Close has been called
+	shardPolls       atomic.Int32 // the number of running timers that poll the shards of external queues
+	taps             tap.Set
 	tracing          atomic.Pointer[Tracing] // the tracing settings; nil = no spans
 
 	tableMu sync.RWMutex // guards table; the core alone writes

@@ -45,10 +45,16 @@ type Span struct {
 	Waits   []Wait   // waits for receivers; at most maxSpanDetails
 
 	router  *Router
-	tracing *Tracing
+	tracing *Tracing   // nil if only taps need the span
 	began   int64      // the span's start, on the router's clock
 	mu      sync.Mutex // guards refs and, until the span ends, the exported fields
 	refs    int        // one each for the reader, the unsettled delivery, and every copy that has not been sent
+
+	tapLines []tapLine
+	// tapOutcome and tapError are Outcome and Reason, also for a message in a transaction.
+	tapOutcome, tapError string
+	isPresettled         bool // set with tapLines
+	isDropped            bool // the message had no destination, or a copy has been discarded
 }
 
 // A Wait is a period for which a copy was queued, and the reason.
@@ -132,12 +138,15 @@ func (s *Span) unref() {
 		s.Start = time.Now().Add(-s.Took)
 		for i := range s.Waits {
 			if w := &s.Waits[i]; !w.ended { // the copy was never sent
-				w.Took = s.Took - w.After
+				w.Took, s.isDropped = s.Took-w.After, true
 			}
 		}
 		s.Waits = slices.DeleteFunc(s.Waits, func(w Wait) bool { return w.Took < minWait })
-		s.tracing.open.Add(-1)
-		s.tracing.Done(s)
+		s.endTapLines()
+		if s.tracing != nil {
+			s.tracing.open.Add(-1)
+			s.tracing.Done(s)
+		}
 	}
 }
 
@@ -217,16 +226,36 @@ func (lc *lockedConn) endSpan(d *delivery, state amqp.Raw) {
 	delete(lc.spans, d)
 	d.traced = false
 	s.mu.Lock()
-	switch code, _ := amqp.StateCode(state); code {
-	case amqp.CodeAccepted, amqp.CodeRejected, amqp.CodeReleased, amqp.CodeModified:
-		s.Outcome = frametext.DescriptorName(code)
-		if code != amqp.CodeRejected {
-			break
-		}
-		if e, _ := amqp.DecodeRejected(state); e != nil {
-			s.Reason = strings.TrimSuffix(string(e.Condition)+": "+e.Description, ": ")
-		}
+	s.Outcome, s.Reason = describeOutcome(state)
+	s.tapOutcome, s.tapError = s.Outcome, s.Reason
+	if code, _ := amqp.StateCode(state); code == amqp.CodeTransactionalState {
+		_, outcome := amqp.StateFields(state)
+		s.tapOutcome, s.tapError = describeOutcome(outcome)
 	}
 	s.mu.Unlock()
 	s.unref()
+}
+
+// describeOutcome returns the name of an outcome and the error of a rejection. Both are "" for any
+// other delivery state.
+func describeOutcome(state amqp.Raw) (name, reason string) {
+	switch code, _ := amqp.StateCode(state); code {
+	case amqp.CodeRejected:
+		if e, _ := amqp.DecodeRejected(state); e != nil {
+			reason = strings.TrimSuffix(string(e.Condition)+": "+e.Description, ": ")
+		}
+		return frametext.DescriptorName(code), reason
+	case amqp.CodeAccepted, amqp.CodeReleased, amqp.CodeModified:
+		return frametext.DescriptorName(code), ""
+	}
+	return "", ""
+}
+
+// noteDropped records that a copy is discarded before it was queued. s may be nil.
+func (s *Span) noteDropped() {
+	if s != nil {
+		s.mu.Lock()
+		s.isDropped = true
+		s.mu.Unlock()
+	}
 }

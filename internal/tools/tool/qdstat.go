@@ -36,7 +36,9 @@ func Qdstat(version string) *cli.Command {
 	top := display.Bool("top", false, "show the busiest addresses and clients; on a terminal, refresh until interrupted")
 	trace := display.String("trace", "", "show the routes and round-trip times to the receivers of `ADDRESS`; see --send")
 	rollout := display.Bool("rollout", false, "show which serial of the shared file each router has, and its error; includes edge routers")
-	cli.MarkAdded(display, "why", "doctor", "events", "top", "trace", "rollout")
+	tapped := display.String("tap", "", "show each delivery of `ADDRESS` as it happens, at all routers, until interrupted")
+	cli.MarkAdded(display, "why", "doctor", "events", "top", "trace", "rollout", "tap")
+	tapping := newTapOptions()
 
 	target := cli.NewFlags()
 	target.BoolVar(&options.AllRouters, "all-routers", false, "show every router of the network, one after the other")
@@ -63,6 +65,7 @@ func Qdstat(version string) *cli.Command {
 			{Title: "Display", Intro: "Choose what to show.", Exclusive: true, Flags: display},
 			{Title: "Target", Intro: "Choose the router to query. The default is the connected router.", Exclusive: true, Flags: target},
 			{Flags: output},
+			{Title: "Tap Options", Intro: "With --tap. --json prints one object for each line.", Flags: tapping.flags},
 			{Title: "Connection Options", Intro: cli.ConnectionHelp, Flags: connection.Flags()},
 		},
 		Run: func(ctx context.Context, _ []string, s cli.Streams) error {
@@ -84,6 +87,9 @@ func Qdstat(version string) *cli.Command {
 				return cli.UsageError("argument --send: only with argument --trace")
 			case display.Changed("why") && *why == "":
 				return cli.UsageError("argument --why: the address is empty")
+			}
+			if err := tapping.parse(display.Changed("tap"), *tapped, output); err != nil {
+				return err
 			}
 			options.Limit = int(limit)
 			options.Verbose = *verbose > 0
@@ -123,6 +129,9 @@ func Qdstat(version string) *cli.Command {
 			}
 			screen := report.Screen{Every: watch.Duration(), Out: s.Out, Flush: s.Flush, Terminal: s.Terminal, Size: s.Size, Keys: s.Keys}
 			switch {
+			case *tapped != "":
+				tapping.request.Notes = s.Err
+				return report.Tap(ctx, conn.Open, address, tapping.request, options, screen)
 			case *events:
 				return report.Events(ctx, conn.Open, address, options, screen)
 			case *top:

@@ -1,0 +1,140 @@
+package tap
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"hash/crc32"
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/base/safetext"
+)
+
+// The outcomes of a line, beside the four of AMQP.
+const (
+	Presettled = "presettled" // the sender has asked for no outcome, and the message was passed on
+	Dropped    = "dropped"    // the message was presettled, and the router has discarded it
+	NoOutcome  = "none"       // the delivery was settled without an outcome, or its link has ended
+)
+
+// Outcomes are the values of [Line.Outcome].
+var Outcomes = []string{"accepted", "rejected", "released", "modified", Presettled, Dropped, NoOutcome}
+
+// A Line describes one message where it has entered or left the network. Its JSON form is the
+// protocol between a router and a tap's client.
+type Line struct {
+	Time    time.Time     `json:"time"` // when the message reached the router
+	Took    time.Duration `json:"tookNanoseconds"`
+	Address string        `json:"address"`
+	IsReply bool          `json:"isReply,omitempty"`
+
+	Sender    *Client  `json:"sender,omitempty"`    // nil if the sender is not at this router
+	Consumers []Client `json:"consumers,omitempty"` // at most [MaxConsumers]
+	Onward    []string `json:"onward,omitempty"`    // the routers that got a copy; at most [MaxConsumers]
+	Copies    int      `json:"copies"`
+	ToQueue   bool     `json:"toQueue,omitempty"`   // the message goes to a queue or topic
+	FromQueue bool     `json:"fromQueue,omitempty"` // the message comes from a queue or subscription
+
+	MessageID     string `json:"messageId,omitempty"`
+	CorrelationID string `json:"correlationId,omitempty"`
+	ReplyTo       string `json:"replyTo,omitempty"`
+	Subject       string `json:"subject,omitempty"`
+	Body          string `json:"body,omitempty"`
+	// Fingerprint is a checksum of the start of the bare message, which no router or broker changes.
+	Fingerprint uint32 `json:"fingerprint"`
+
+	Outcome string `json:"outcome"`
+	Error   string `json:"error,omitempty"`
+}
+
+// A Client is a sender or a consumer.
+type Client struct {
+	Router    string `json:"router"`
+	Container string `json:"container"`
+	User      string `json:"user,omitempty"`
+	Host      string `json:"host,omitempty"`
+}
+
+// Limits of a line. The sizes are in bytes.
+const (
+	MaxConsumers = 8
+
+	maxField         = 256
+	fingerprintBytes = 4096
+	maxDecodedBody   = 4096 // of a body that is neither text nor binary
+)
+
+// Cut returns a client's text as valid UTF-8 that fits a field of a line.
+func Cut(text string) string {
+	if len(text) > maxField {
+		text = safetext.Truncate(text, maxField) + "..."
+	}
+	return strings.Clone(safetext.Valid(text))
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Describe sets the fields that come from the encoded message, as far as that has arrived and is
+// valid. It retains no part of message.
+func (l *Line) Describe(message []byte, isComplete, withBody bool) {
+	s, _ := amqp.WalkMessage(message, amqp.DepthApplicationProperties, isComplete)
+	bare := message[max(s.Header.End, s.DeliveryAnnotations.End, s.MessageAnnotations.End):]
+	l.Fingerprint = crc32.Checksum(bare[:min(len(bare), fingerprintBytes)], castagnoli)
+	var p amqp.Properties
+	if s.Properties.Present() {
+		if _, err := p.Decode(message[s.Properties.Start:s.Properties.End]); err == nil {
+			l.MessageID, l.CorrelationID, l.ReplyTo, l.Subject = idText(p.MessageID), idText(p.CorrelationID), Cut(p.ReplyTo.V), Cut(p.Subject.V)
+		}
+	}
+	if withBody {
+		l.Body = bodyText(message[s.End:])
+	}
+}
+
+// idText returns a message id or correlation id as text, which differs for ids of different types.
+// Confusing those types is a common reason why a reply is not recognized.
+func idText(id any) string {
+	switch id := id.(type) {
+	case nil:
+		return ""
+	case string:
+		return Cut(id)
+	case []byte:
+		return Cut("binary:" + hex.EncodeToString(id[:min(len(id), maxField)]))
+	case amqp.UUID:
+		return fmt.Sprintf("uuid:%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	case uint64:
+		return fmt.Sprint("ulong:", id)
+	}
+	return Cut(fmt.Sprintf("%T:%v", id, id))
+}
+
+// bodyText returns the start of an encoded body as text. The body may be incomplete.
+func bodyText(body []byte) string {
+	const descriptorSize = 3 // of a section, in the usual encoding
+	if len(body) <= descriptorSize {
+		return ""
+	}
+	value := body[descriptorSize:]
+	start, size := 0, 0
+	switch code := value[0]; {
+	case code&0xf0 == 0xa0 && len(value) >= 2: // a short binary, string or symbol
+		start, size = 2, int(value[1])
+	case code&0xf0 == 0xb0 && len(value) >= 5:
+		start, size = 5, int(min(binary.BigEndian.Uint32(value[1:]), maxField+1))
+	default:
+		return structuredText(value)
+	}
+	return Cut(string(value[start:min(start+size, len(value))]))
+}
+
+// structuredText returns an encoded value that is neither text nor binary as text.
+func structuredText(value []byte) string {
+	v, _, err := amqp.DecodeValue(value[:min(len(value), maxDecodedBody)])
+	if err != nil {
+		return "(a large or invalid structured body)"
+	}
+	return Cut(fmt.Sprint(v))
+}

@@ -1,0 +1,25 @@
+package gate
+
+import (
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/internal/queuelink"
+)
+
+// MayWatch reports whether the peer may see, in a tap, the messages of a network-wide name
+// (MG 4.15). That needs the right to receive all of them. Temporary and dynamic addresses are
+// excluded, because they belong to other connections.
+func (who Principal) MayWatch(full string) bool {
+	written := strings.TrimPrefix(full, string(who.Tenant))
+	name, qualified, err := who.Tenant.Parse(written)
+	isShared := !address.IsGlobal(full) && !strings.Contains(full, address.Temporary) && !strings.Contains(full, queuelink.SubscriptionMark)
+	if err != nil || qualified.String() != full || !isShared {
+		return false
+	}
+	if who.Rights == nil {
+		return true
+	}
+	sources := who.Rights.Sources
+	return who.mayUse(sources, written, name) && !sources.IsExceededBy(name.String(), who.User) && !queuelink.LacksDeclared(sources, name.String(), who.User)
+}

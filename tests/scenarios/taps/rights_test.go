@@ -1,0 +1,107 @@
+package taps
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/tap"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// startGuarded starts a hub and an edge router, and returns the hub's ports for several kinds of user.
+func startGuarded(t *Simulation) (hub *Router, ports map[string]int) {
+	hub = Interior(t, "H", Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("$default", AnyAddress), RouterVhost("acme", AnyAddress))
+	ports = map[string]int{
+		"operator":   hub.Clients,
+		"read-only":  hub.Group("viewers", "normal", AnyAddress+`, "allowManagementChanges": false`),
+		"restricted": hub.Group("team", "normal", `"sources": "team/*", "targets": "*", "managementScope": "network"`),
+		"tenant":     hub.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"}),
+	}
+	Start(hub, Edge(t, "E").Join(hub))
+	time.Sleep(3 * time.Second)
+	return hub, ports
+}
+
+func TestWhoMayTap(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		_, ports := startGuarded(t)
+		for _, c := range []struct{ user, address, want string }{
+			{"operator", "payroll", "at 2 of 2 routers"},
+			{"operator", "_topo/0/H/temp.x", "at 2 of 2 routers"},
+			{"operator", "$management", "own services cannot be tapped"},
+			{"read-only", "payroll", "read-only"},
+			{"restricted", "team/jobs", "Router E is not tapped: A user with restricted sources"},
+			{"restricted", "team/jobs", "at 1 of 2 routers"},
+			{"restricted", "payroll", "needs the right to receive from 'payroll'"},
+			{"restricted", "team/jobs::audit", "needs the right to receive"},
+			{"restricted", "_topo/0/H/temp.x", "needs the right to receive"},
+			{"tenant", "acme/jobs", "at 1 of 1 routers"},
+			{"tenant", "payroll", "outside your address space"},
+			{"tenant", "other/jobs", "outside your address space"},
+		} {
+			run := t.Tap(ports[c.user], tap.Selection{Address: c.address}, TapOptions{})
+			isAllowed := strings.Contains(c.want, " routers") || strings.HasPrefix(c.want, "Router E")
+			if !strings.Contains(run.Notes(), c.want) || run.HasEnded() == isAllowed {
+				t.Errorf("%s at %s: the notes are\n%s\nwant %s", c.user, c.address, run.Notes(), c.want)
+			}
+			run.Interrupt()
+		}
+	})
+}
+
+func TestReplyAddressWidensNoRights(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, ports := startGuarded(t)
+		s := hub.Connect(t)
+		run := t.Tap(ports["restricted"], tap.Selection{Address: "team/jobs", Replies: true}, TapOptions{})
+		jobs, sender := s.Receiver("team/jobs"), s.Sender(Named, "team/jobs")
+		jobs.AcceptAll()
+		for _, replyTo := range []string{"payroll", "team/answers"} {
+			s.Receiver(replyTo).AcceptAll()
+			sender.Put(message("request", nil, replyTo))
+			s.Sender(Named, replyTo).Put(Text("reply"))
+		}
+		run.Expect(`reply-to=payroll`, `reply-to=team/answers`, `reply    team/answers`)
+	})
+}
+
+func TestTenantSeesOnlyItsOwnMessages(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, ports := startGuarded(t)
+		run := t.Tap(ports["tenant"], tap.Selection{Address: "acme/jobs", Replies: true}, TapOptions{})
+		for id, s := range map[string]*Session{"own": Dial(t, ports["tenant"]).Session(), "foreign": hub.Connect(t)} {
+			for _, address := range []string{"jobs", "answers"} {
+				r := s.Receiver(address)
+				r.Grant(1)
+				deliver(s.Sender(Named, address), r, message(id, nil, "answers"), amqp.StateAccepted)
+			}
+		}
+		run.Expect(`message  acme/jobs .* id=own`, `reply    acme/answers .* id=own`)
+	})
+}
+
+func TestOnlyItsClientReadsATap(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, ports := startGuarded(t)
+		owner := hub.Agent(t)
+		owner.MustCreate("tap", "mine", Attributes{"address": "acme/jobs"})
+		for user, port := range ports {
+			if _, err := TenantsAgent(t, Dial(t, port).Session()).Call(tap.GetLines, "tap", "mine", nil); err == nil {
+				t.Errorf("another client (%s) has taken the lines", user)
+			}
+			if _, err := TenantsAgent(t, Dial(t, port).Session()).Call("DELETE", "tap", "mine", nil); user != "operator" && err == nil {
+				t.Errorf("another user (%s) has ended the tap", user)
+			} else if err == nil {
+				owner.MustCreate("tap", "mine", Attributes{"address": "acme/jobs"})
+			}
+		}
+		owner.Must(tap.GetLines, "tap", "mine", nil)
+	})
+}
