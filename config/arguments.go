@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"qdrouter/internal/base/spelling"
 )
 
 // ParseArguments validates and converts the arguments of an operation. An unknown argument is refused, because ignoring it could
@@ -47,7 +49,7 @@ func (t *EntityType) ParseArguments(operation string, given map[string]any) (map
 		for _, a := range t.Arguments[operation] {
 			known = append(known, a.Name)
 		}
-		err.Hint = closestName(name, known)
+		err.Hint = spelling.Closest(name, known)
 		errs = append(errs, err)
 	}
 	switch {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/internal/base/spelling"
 	"qdrouter/internal/files/safefile"
 	"qdrouter/internal/files/textfile"
 )
@@ -274,7 +275,7 @@ func unknownSection(file string, s *section) *Problem {
 			known = append(known, t.ShortName())
 		}
 	}
-	p.Hint = closestName(s.name, known)
+	p.Hint = spelling.Closest(s.name, known)
 	return p
 }
 

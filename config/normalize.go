@@ -6,6 +6,8 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+
+	"qdrouter/internal/base/spelling"
 )
 
 // An AttrError reports an invalid entity or attribute.
@@ -147,7 +149,7 @@ func unknownAttribute(t *EntityType, name string) *AttrError {
 	for _, a := range t.AllAttributes() {
 		known = append(known, a.Name)
 	}
-	err.Hint = closestName(name, known)
+	err.Hint = spelling.Closest(name, known)
 	return err
 }
 

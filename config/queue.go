@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/base/spelling"
 )
 
 // BrokerName is the default name of a broker.
@@ -31,7 +32,7 @@ func AssignBroker(e *Entity, brokers []*Entity) (*Entity, error) {
 		return nil, attrErrorf(e.Type, "broker", "there are several brokers: set broker to one of %s", strings.Join(names, ", "))
 	}
 	err := attrErrorf(e.Type, "broker", "there is no broker '%s'", e.Str("broker"))
-	err.Hint = closestName(e.Str("broker"), names)
+	err.Hint = spelling.Closest(e.Str("broker"), names)
 	return nil, err
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"qdrouter/internal/base/spelling"
 )
 
 // maxSuggestions limits the number of unknown names for which a spelling suggestion is computed.
@@ -50,7 +52,7 @@ func (c *Config) Unreached() []*Problem {
 		}
 		p := e.Problem(attribute, "", text)
 		if name != "" && !known && len(order) < maxSuggestions {
-			p.Hint = closestName(name, slices.Sorted(maps.Keys(roles)))
+			p.Hint = spelling.Closest(name, slices.Sorted(maps.Keys(roles)))
 		}
 		byText[text] = p
 		order = append(order, p)

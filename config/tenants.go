@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/internal/base/spelling"
 )
 
 // tenantCheck finds configurations in which tenants are not isolated from each other (CFG U2).
@@ -67,7 +68,7 @@ func (t *tenantCheck) checkPolicyVhost(e *Entity, name string, multiTenant bool)
 		if multiTenant {
 			text += " and share that vhost's address space with every other tenant without a vhost section"
 		}
-		t.warn(e, "policyVhost", text, name, t.defaultVhost).Hint = closestName(name, slices.Sorted(maps.Keys(t.vhosts.exact)))
+		t.warn(e, "policyVhost", text, name, t.defaultVhost).Hint = spelling.Closest(name, slices.Sorted(maps.Keys(t.vhosts.exact)))
 	case !found, !multiTenant:
 	case !exact:
 		t.warn(e, "policyVhost", "'%s' shares the address space %s/ with every other name that matches that vhost; give it a vhost section of its own", name, host)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/internal/base/spelling"
 )
 
 // maxVhostConnections bounds the connection limits of vhosts and groups, so that management
@@ -93,7 +94,7 @@ func (c *vhostChecker) checkGroup(where string, group map[string]any) string {
 		value := group[key]
 		if !slices.Contains(groupSettings, key) {
 			text := fmt.Sprintf("%s option '%s' is ignored.", where, key)
-			if hint := closestName(key, groupSettings); hint == "managementScope" || hint == "tokenGroups" { // ignoring it would grant more rights
+			if hint := spelling.Closest(key, groupSettings); hint == "managementScope" || hint == "tokenGroups" { // ignoring it would grant more rights
 				return fmt.Sprintf("option '%s' is unknown. (did you mean '%s'?)", key, hint)
 			} else if hint != "" {
 				text = fmt.Sprintf("%s option '%s' is ignored. (did you mean '%s'?)", where, key, hint)

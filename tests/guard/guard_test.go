@@ -56,6 +56,7 @@ var rules = []rule{
 	{folder: "internal/base/release", pure: true, shared: true},
 	{folder: "internal/base/ordered", pure: true, shared: true},
 	{folder: "internal/base/safetext", pure: true, shared: true},
+	{folder: "internal/base/spelling", pure: true, shared: true},
 	{folder: "internal/files/safefile", shared: true},
 	{folder: "internal/files/textfile", pure: true, shared: true},
 	{folder: "internal/testkit/testsize", shared: true},

@@ -1,10 +1,15 @@
-package config
+// Package spelling finds the name that a user meant, for the "did you mean" of an error.
+package spelling
 
 import "strings"
 
-// closestName returns the name that is most similar to s, or "" if none is close.
-func closestName(s string, names []string) string {
-	best, bestDistance := "", len(s)/3+2
+// Closest returns the name that is most similar to s, or "" if none is close.
+func Closest(s string, names []string) string { return Within(len(s)/3+1, s, names) }
+
+// Within returns the name that is most similar to s, or "" if each differs from s by more than
+// maxEdits edits. Letter case is ignored.
+func Within(maxEdits int, s string, names []string) string {
+	best, bestDistance := "", maxEdits+1
 	for _, name := range names {
 		if len(s)-len(name) >= bestDistance { // the distance is at least this, and is slow to compute for a huge s
 			continue
