@@ -58,6 +58,13 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
+func TestMisspelledOption(t *testing.T) {
+	const want = "usage: qdstat [options]; --help lists them\nqdstat: error: unrecognized arguments: --doctr\nDid you mean --doctor instead of --doctr?\n"
+	if status, out, errs := run("-b", "host:nosuchservice", "--doctr"); status != 2 || out != "" || errs != want {
+		t.Errorf("status %d, stdout %q, stderr %q; want 2, nothing and %q", status, out, errs, want)
+	}
+}
+
 func TestHelpAndVersion(t *testing.T) {
 	if status, out, errs := run("--help"); status != 0 || !strings.HasPrefix(out, usage) || errs != "" {
 		t.Errorf("--help: status %d, stderr %q, stdout\n%s", status, errs, out)

@@ -7,6 +7,7 @@
 //     allowed an unknown option counts as an argument;
 //   - a usage error prints the usage and 1.19's error text on stderr, and
 //     exits with status 2;
+//   - a misspelled option gets a suggestion on stderr, whatever the result;
 //   - any other error is one line "Class: text" on stdout and status 1;
 //   - an interrupt prints an empty line and exits with status 1.
 //
@@ -169,12 +170,20 @@ func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bu
 		err = cmd.ExecuteContext(ctx)
 	}
 
+	suggestions := suggestOptions(groups, args)
+	if suggestions != "" {
+		defer io.WriteString(s.Err, suggestions) // after the error
+	}
 	var usage UsageError
 	switch {
 	case err == nil:
 		return exitOK
 	case errors.As(err, &usage):
-		fmt.Fprintf(s.Err, "%s%s: error: %s\n", layout.usage(), c.Name, safetext.EscapeLines(safetext.Redact(usage.Error())))
+		synopsis := layout.usage()
+		if suggestions != "" { // the full synopsis would bury them
+			synopsis = "usage: " + c.Name + " [options]; --help lists them\n"
+		}
+		fmt.Fprintf(s.Err, "%s%s: error: %s\n", synopsis, c.Name, safetext.EscapeLines(safetext.Redact(usage.Error())))
 		return exitUsage
 	case errors.Is(err, ErrDataLost):
 		return exitDataLost
