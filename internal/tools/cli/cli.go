@@ -81,6 +81,8 @@ type Command struct {
 	Values map[string][]string
 	First  []string
 
+	Subcommands []Subcommand // the operations that have their own help
+
 	// Run executes the command. If it returns a UsageError, the usage is printed and the exit status is 2.
 	Run func(ctx context.Context, args []string, s Streams) error
 }
@@ -130,6 +132,7 @@ func (c *Command) Main(args []string, s Streams) int {
 func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bufio.Writer) int {
 	groups, shell := c.allGroups()
 	layout := helpLayout{name: c.Name, intro: c.Intro, groups: groups}
+	sub := c.selectedSubcommand(groups, args)
 
 	cmd := &cobra.Command{
 		Use:           c.Name,
@@ -151,11 +154,17 @@ func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bu
 	cmd.SetOut(out)
 	cmd.SetErr(s.Err)
 	cmd.SetVersionTemplate("{{.Version}}\n")
-	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) { io.WriteString(out, layout.help()) })
+	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
+		if sub != nil {
+			io.WriteString(out, c.Help(sub.Name))
+		} else {
+			io.WriteString(out, layout.help())
+		}
+	})
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return flagError(err) })
 
-	c.addCompletions(cmd)
 	if IsCompletionRequest(args) {
+		c.addCompletions(cmd, c.selectedSubcommand(groups, args[1:max(1, len(args)-1)])) // the last word is unfinished
 		// Shells show usage texts verbatim, so remove the back quotes.
 		cmd.Flags().VisitAll(func(flag *pflag.Flag) { _, flag.Usage = pflag.UnquoteUsage(flag) })
 		cmd.SetArgs(args)
@@ -180,7 +189,9 @@ func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bu
 		return exitOK
 	case errors.As(err, &usage):
 		synopsis := layout.usage()
-		if suggestions != "" { // the full synopsis would bury them
+		if sub != nil {
+			synopsis = c.subcommandUsage(sub)
+		} else if suggestions != "" { // the full synopsis would bury them
 			synopsis = "usage: " + c.Name + " [options]; --help lists them\n"
 		}
 		fmt.Fprintf(s.Err, "%s%s: error: %s\n", synopsis, c.Name, safetext.EscapeLines(safetext.Redact(usage.Error())))

@@ -63,16 +63,25 @@ func markFiles(flags *pflag.FlagSet, names ...string) {
 	}
 }
 
-// addCompletions registers the candidates for option values and arguments with cobra.
-func (c *Command) addCompletions(cmd *cobra.Command) {
+// addCompletions registers the candidates for option values and arguments with cobra. sub is the subcommand
+// that the command line has selected, or nil.
+func (c *Command) addCompletions(cmd *cobra.Command, sub *Subcommand) {
 	cmd.CompletionOptions.DisableDefaultCmd = true
 	cmd.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		if sub != nil && len(sub.Keywords) > 0 {
+			var keywords []string
+			for _, k := range sub.Keywords {
+				keywords = append(keywords, k.Name+"=\t"+k.Usage)
+			}
+			return keywords, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
+		}
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		return c.First, cobra.ShellCompDirectiveNoFileComp
 	}
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+		flag.Hidden = sub != nil && !c.isOptionOf(sub, flag)
 		_, isFile := flag.Annotations[fileAnnotation]
 		if isFile || takesNoValue(flag) {
 			return

@@ -152,15 +152,19 @@ func writeFlags(b *strings.Builder, set *pflag.FlagSet) {
 			left = "  " + withValue("-"+flag.Shorthand, flag) + "," + left[1:]
 		}
 		_, usage := pflag.UnquoteUsage(flag)
-		if len(left)+2 > helpColumn {
-			b.WriteString(left + "\n")
-			left = ""
-		}
-		lines := wrap(usage, textWidth-helpColumn)
-		for _, line := range lines {
-			fmt.Fprintf(b, "%-*s%s\n", helpColumn, left, line)
-			left = ""
-		}
+		writeEntry(b, left, usage)
+	}
+}
+
+// writeEntry writes an indented term, and its explanation from helpColumn on.
+func writeEntry(b *strings.Builder, left, usage string) {
+	if len(left)+2 > helpColumn {
+		b.WriteString(left + "\n")
+		left = ""
+	}
+	for _, line := range wrap(usage, textWidth-helpColumn) {
+		fmt.Fprintf(b, "%-*s%s\n", helpColumn, left, line)
+		left = ""
 	}
 }
 
