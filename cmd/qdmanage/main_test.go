@@ -34,23 +34,25 @@ const usage = `usage: qdmanage <operation> [-h] [--version] [--completion SHELL]
 `
 
 func TestUsageErrors(t *testing.T) {
-	for _, tt := range []struct{ args, want string }{
-		{"", "No operation specified"},
-		{"--name x", "No operation specified"},
-		{"read -b host:nosuchservice surplus", "Unexpected arguments: surplus"},
-		{"read --bus", "argument -b/--bus: expected one argument"},
-		{"read --i x", "ambiguous option: --i could match --identity, --indent"},
-		{"read --indent x", "argument --indent: invalid int value: 'x'"},
+	const readUsage = "usage: qdmanage read --type TYPE --name NAME [options]\n"
+	for _, tt := range []struct{ args, usage, want string }{
+		{"", usage, "No operation specified"},
+		{"--name x", usage, "No operation specified"},
+		{"read -b host:nosuchservice surplus", readUsage, "Unexpected arguments: surplus"},
+		{"read --bus", readUsage, "argument -b/--bus: expected one argument"},
+		{"read --i x", usage, "ambiguous option: --i could match --identity, --indent"},
+		{"read --indent x", readUsage, "argument --indent: invalid int value: 'x'"},
+		{"help purj", usage, "there is no help for the operation 'purj' (did you mean 'purge'?)"},
 	} {
 		status, out, errs := run(strings.Fields(tt.args)...)
-		if want := usage + "qdmanage <operation>: error: " + tt.want + "\n"; status != 2 || out != "" || errs != want {
+		if want := tt.usage + "qdmanage <operation>: error: " + tt.want + "\n"; status != 2 || out != "" || errs != want {
 			t.Errorf("%s: status %d, stdout %q, stderr\n%s\nwant 2, nothing and\n%s", tt.args, status, out, errs, want)
 		}
 	}
 }
 
 func TestHelpAndVersion(t *testing.T) {
-	if status, out, errs := run("read", "--help"); status != 0 || !strings.HasPrefix(out, usage) || errs != "" {
+	if status, out, errs := run("--help"); status != 0 || !strings.HasPrefix(out, usage) || errs != "" {
 		t.Errorf("--help: status %d, stderr %q, stdout\n%s", status, errs, out)
 	}
 	if status, out, errs := run("--version"); status != 0 || strings.Count(out, "\n") != 1 || errs != "" {

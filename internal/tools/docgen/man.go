@@ -123,6 +123,7 @@ func qdstatPage(c *cli.Command) string {
 	r.section("DESCRIPTION")
 	r.paragraph(`qdstat queries the management agent of a router and prints tables of its connections, links, addresses and
 other entities. /usr/share/doc/qdrouter/docs/reference/details/tools.md explains the columns.`)
+	r.paragraph(`--all-routers includes edge routers only with --events and --top. For another report of an edge router, use -d.`)
 	commandOptions(r, c)
 	r.section("JSON")
 	r.paragraph(`--json prints a map with the keys "version" (1), "date", "report" (the name of the option) and "routers", a list
@@ -143,9 +144,11 @@ func qdmanagePage(c *cli.Command) string {
 	r.paragraph(`qdmanage sends one operation to the management agent of a router and prints the reply as JSON. Attributes are
 given as NAME=VALUE arguments or, with --stdin, as a JSON map or a list of maps.`)
 	r.section("OPERATIONS")
-	for _, op := range operationTexts {
-		r.item(op.name, capitalize(op.text)+".")
+	for _, op := range c.Subcommands {
+		r.item(strings.TrimSpace(op.Name+" "+op.Synopsis), op.Summary)
 	}
+	r.paragraph(`qdmanage help OPERATION shows the arguments and options of one operation, with an example. An operation that
+changes something refuses an option that it would ignore. One that only reads warns on standard error.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim(`qdmanage query --type listener

@@ -5,6 +5,8 @@
 // errors are reported immediately, and is then run against an agent:
 //
 //	Parse(args, Options) ──▶ Task ── Run(ctx, agent, in, out)
+//
+// The table in operations.go declares the options and arguments of each [Operation].
 package manage
 
 import (
@@ -50,8 +52,10 @@ type Options struct {
 type Task struct {
 	opts      Options
 	operation string // as typed
+	declared  *Operation
 	args      []string
-	footnote  string // printed on standard error after the result
+	warnings  []string // printed on standard error before the result
+	footnote  string   // printed on standard error after the result
 }
 
 // Parse builds a Task from an operation and its arguments. Any error is a cli.UsageError.
@@ -64,26 +68,35 @@ func Parse(args []string, opts Options) (*Task, error) {
 		opts.Type = defaultTypeFor(operation)
 	}
 	opts.Type = longType(opts.Type)
-	t := &Task{opts: opts, operation: args[0], args: args[1:]}
-	if opts.Network && (operation != "QUERY" || !t.isOfBroker() || opts.Directed) {
+	declared, _ := Lookup(args[0])
+	t := &Task{opts: opts, operation: args[0], declared: declared, args: args[1:]}
+	if opts.Network && (!declared.uses("network") || !t.isOfBroker() || opts.Directed) {
 		return nil, cli.UsageError("--network is only for a query of queues, topics or subscriptions, without -r or -d")
 	}
-	if t.hasSchemaArguments() {
-		return t, t.checkSelection()
+	if operation == "BROWSE" && t.startsWithName() {
+		t.opts.Name, t.args = t.args[0], t.args[1:]
 	}
 	allowed := len(t.args)
-	switch operation {
-	case "READ", "DELETE", "GET-MGMT-NODES":
+	switch {
+	case declared.words == noWords && !t.hasSchemaArguments():
 		allowed = 0
-	case "GET-TYPES", "GET-ATTRIBUTES", "GET-OPERATIONS", "GET-ANNOTATIONS":
-		if opts.Type == "" {
-			allowed = 1
-		}
+	case declared.words == typeWord && opts.Type == "":
+		allowed = 1
 	}
 	if len(t.args) > allowed {
 		return nil, cli.UsageError("Unexpected arguments: " + strings.Join(t.args[allowed:], " "))
 	}
+	if err := t.checkUnused(); err != nil {
+		return nil, err
+	}
 	return t, nil
+}
+
+// startsWithName reports whether the first argument can be the entity's name: no option selects an
+// entity, and the argument is neither NAME=VALUE nor an option.
+func (t *Task) startsWithName() bool {
+	isSelected := t.opts.Name != "" || t.opts.Identity != "" || t.opts.Named || t.opts.Identified
+	return !isSelected && len(t.args) > 0 && t.args[0] != "" && !strings.Contains(t.args[0], "=") && !unknownOption.MatchString(t.args[0])
 }
 
 // Own returns the operations that are specific to an entity type, in schema order.
@@ -100,10 +113,8 @@ func Own() (operations []string) {
 
 // defaultTypeFor returns the first entity type that defines a non-standard operation, or "" if none does.
 func defaultTypeFor(operation string) string {
-	for _, t := range config.Types() {
-		if _, ok := t.Arguments[operation]; ok && !slices.Contains(Operations, operation) {
-			return t.Name
-		}
+	if t := typeWithArguments(operation); t != nil && !slices.Contains(Operations, operation) {
+		return t.Name
 	}
 	return ""
 }
@@ -153,7 +164,13 @@ func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent, 
 // Run executes the task. It prints the complete result to out, or nothing on failure. If one request of a list fails, it reports on
 // notes how many had succeeded. At a cluster follower, it also says where the queues are.
 func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, notes io.Writer) error {
+	warn(notes, t.warnings...)
 	result, err := t.execute(ctx, agent, in, notes)
+	if err != nil {
+		if suggestion := t.suggestionFor(err); suggestion != "" {
+			fmt.Fprintln(notes, safetext.Escape(safetext.Redact(suggestion)))
+		}
+	}
 	switch _, refused := errors.AsType[*client.StatusError](err); {
 	case refused && t.needsLeader() && !(t.isOfBroker() && report.Forwards(ctx, agent)):
 		err = WithRedirect(ctx, agent, err)
@@ -169,6 +186,13 @@ func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, 
 		fmt.Fprint(notes, t.footnote)
 	}
 	return err
+}
+
+// warn prints warnings, which may contain the user's text.
+func warn(notes io.Writer, warnings ...string) {
+	for _, text := range warnings {
+		fmt.Fprintf(notes, "Warning: %s\n", safetext.Escape(safetext.Redact(text)))
+	}
 }
 
 // execute sends the task's requests and returns the text to print, or nil if there is none.
@@ -264,6 +288,10 @@ func (t *Task) requestEach(in io.Reader, notes io.Writer, done string, request f
 		if err != nil {
 			return nil, err
 		}
+		typeName := t.selectorFor(expandType(attributes)).Type
+		if ignored := ignoredAttributes(attributes, typeName); len(ignored) > 0 {
+			return nil, unknownAttribute(ignored[0], cmp.Or(typeName, "entity"))
+		}
 		return t.formatJSON(request(expandType(attributes)))
 	}
 	data, err := textfile.ReadAll(in, safefile.Large)
@@ -278,6 +306,14 @@ func (t *Task) requestEach(in io.Reader, notes io.Writer, done string, request f
 	if err != nil {
 		return nil, client.Failf("JSONDecodeError", "stdin: %w", err)
 	}
+	entities, isList := input.([]any)
+	if !isList {
+		entities = []any{input}
+	}
+	if err := t.checkArgumentsWithStdin(entities); err != nil {
+		return nil, err
+	}
+	warn(notes, t.ignoredOnStdin(entities)...)
 	switch input := input.(type) {
 	case client.Map:
 		return t.formatJSON(request(expandType(input)))

@@ -74,7 +74,7 @@ func TestOperations(t *testing.T) {
 		request client.Request
 		out     string
 	}{
-		{"query prints no nulls", Options{Type: "link", Indent: line, Name: "ignored"}, []string{"query", "b", "a"}, "",
+		{"query prints no nulls", Options{Type: "link", Indent: line}, []string{"query", "b", "a"}, "",
 			ok(entity("attributeNames", []any{"b", "a"}, "results", []any{[]any{int64(1), nil}, []any{nil, "x"}})),
 			client.Request{
 				Properties: node("QUERY", "entityType", prefix+"router.link", "offset", int64(0), "count", int64(500)),
@@ -111,11 +111,11 @@ func TestOperations(t *testing.T) {
 			created(client.Map{}),
 			client.Request{Properties: entity("operation", "CREATE", "type", prefix+"listener"), Body: client.Map{}},
 			"{}\n"},
-		{"create from stdin", Options{Indent: line, Stdin: true}, []string{"create", "ignored"}, `{"type": "linkRoute", "name": "n", "m": {"y": 1, "x": [true]}}`,
+		{"create from stdin", Options{Indent: line, Stdin: true}, []string{"create"}, `{"type": "linkRoute", "name": "n", "pattern": {"y": 1, "x": [true]}}`,
 			created(client.Map{}),
 			client.Request{
 				Properties: entity("operation", "CREATE", "type", prefix+"router.config.linkRoute", "name", "n"),
-				Body:       entity("type", prefix+"router.config.linkRoute", "name", "n", "m", entity("y", int64(1), "x", []any{true})),
+				Body:       entity("type", prefix+"router.config.linkRoute", "name", "n", "pattern", entity("y", int64(1), "x", []any{true})),
 			},
 			"{}\n"},
 		{"read", Options{Indent: line, Type: "listener", Name: "n"}, []string{"read"}, "",
@@ -145,7 +145,7 @@ func TestOperations(t *testing.T) {
 			ok(entity("z", []any{"b", "a"})),
 			client.Request{Properties: node("GET-TYPES", "entityType", "listener")},
 			"{\"z\": [\"b\", \"a\"]}\n"},
-		{"a type among the options is expanded", Options{Indent: line, Type: "listener"}, []string{"GET-Attributes", "ignored"}, "",
+		{"a type among the options is expanded", Options{Indent: line, Type: "listener"}, []string{"GET-Attributes"}, "",
 			ok(client.Map{}),
 			client.Request{Properties: node("GET-ATTRIBUTES", "entityType", prefix+"listener")},
 			"{}\n"},
@@ -157,9 +157,9 @@ func TestOperations(t *testing.T) {
 			ok(entity("r", int64(1))),
 			client.Request{Properties: entity("a", true, "name", "n", "p", []any{int64(1)}, "operation", "CallMe"), Body: entity("b", int64(1))},
 			"{\"r\": 1}\n"},
-		{"custom operation with a plain body", Options{Indent: line, Body: "some text"}, []string{"get-json-schema"}, "",
+		{"custom operation with a plain body", Options{Indent: line, Body: "some text"}, []string{"get-text"}, "",
 			ok(`{"as": "it is"}`),
-			client.Request{Properties: entity("operation", "get-json-schema"), Body: "some text"},
+			client.Request{Properties: entity("operation", "get-text"), Body: "some text"},
 			"{\"as\": \"it is\"}\n"},
 		{"nothing to print", Options{Indent: line}, []string{"get-log", "limit=5"}, "",
 			ok([]any{}),

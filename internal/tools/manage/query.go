@@ -2,9 +2,11 @@ package manage
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
@@ -20,6 +22,9 @@ func (t *Task) isOfBroker() bool {
 // query returns the entities as JSON.
 func (t *Task) query(ctx context.Context, agent *client.Agent, notes io.Writer) ([]byte, error) {
 	table, err := agent.Query(ctx, t.opts.Type, t.args, 0)
+	if refusal, ok := errors.AsType[*client.StatusError](err); ok && strings.HasPrefix(refusal.Description, "Unknown attributes") {
+		warn(notes, t.unknownColumns(attributeNames(t.opts.Type))...)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -34,9 +39,15 @@ func (t *Task) query(ctx context.Context, agent *client.Agent, notes io.Writer) 
 		own = others.Self
 	}
 	entities := appendEntities([]any{}, table, own)
+	reported := slices.Clone(table.Names)
+	if own != "" {
+		reported = append(reported, "router")
+	}
 	for _, other := range others.Tables {
 		entities = appendEntities(entities, other.Table, other.Router)
+		reported = append(append(reported, other.Table.Names...), "router")
 	}
+	warn(notes, t.unknownColumns(reported)...)
 	for _, note := range others.Missing {
 		fmt.Fprintln(notes, safetext.EscapeLines(note))
 	}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"iter"
 	"math"
-	"regexp"
 	"time"
 	"unicode/utf8"
 
@@ -18,9 +17,6 @@ import (
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
 )
-
-// MessageOperations are the operations that transfer messages instead of calling the management agent.
-var MessageOperations = []string{"send", "receive"}
 
 // MessageOptions are the options of send and receive.
 type MessageOptions struct {
@@ -37,9 +33,6 @@ type MessageOptions struct {
 
 // A MessageTask is a send or receive operation whose arguments have been checked.
 type MessageTask func(ctx context.Context, conn *client.Conn, s cli.Streams) error
-
-// unknownOption matches a mistyped option, which the parser of the command line passes on as an argument.
-var unknownOption = regexp.MustCompile(`^--?[A-Za-z][\w-]*(=|$)`)
 
 // splitAddress returns the first argument, which is the address, and the others.
 func splitAddress(args []string) (address string, rest []string, err error) {

@@ -61,7 +61,7 @@ func parseAttributeValue(name, text, typeName string) (any, error) {
 		return text, nil
 	}
 	if attribute == nil {
-		return nil, client.Failf("ValidationError", "Unknown attribute '%s' for '%s'", name, entityType.LongName)
+		return nil, unknownAttribute(name, entityType.LongName)
 	}
 	if attribute.Type != config.Integer {
 		return text, nil

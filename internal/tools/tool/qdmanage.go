@@ -3,10 +3,12 @@ package tool
 import (
 	"context"
 	"fmt"
-	"slices"
+	"io"
 	"strings"
 
-	"qdrouter/config"
+	"github.com/spf13/pflag"
+
+	"qdrouter/internal/base/spelling"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/manage"
 )
@@ -32,7 +34,7 @@ func Qdmanage(version string) *cli.Command {
 	cli.MarkAdded(flags, "network")
 	flags.StringVar(&options.Body, "body", "", "send `BODY`, a JSON value, with a non-standard operation")
 	flags.StringVar(&options.Properties, "properties", "",
-		"send `PROPERTIES`, a JSON map, as the application properties of a non-standard operation")
+		"send `PROPERTIES`, a JSON map, as the arguments of an operation")
 
 	var messages manage.MessageOptions
 	var ttl cli.Seconds
@@ -51,20 +53,18 @@ func Qdmanage(version string) *cli.Command {
 
 	values := connection.Values()
 	values["format"] = manage.ExportFormats
-	for _, t := range config.Types() {
-		if t.Kind != config.KindBase && t.Kind != config.KindEmbedded {
-			values["type"] = append(values["type"], t.ShortName())
-		}
-	}
-	return &cli.Command{
+	values["type"] = manage.TypeNames()
+	var command *cli.Command
+	command = &cli.Command{
 		Name: "qdmanage <operation>",
 		Intro: "Standard operations: " + strings.Join(manage.Operations, ", ") + ". For clusters, queues and replication: " + strings.Join(manage.Own(), ", ") +
 			". GET-OPERATIONS lists all operations. To try an address: send ADDRESS BODY..., receive ADDRESS. " +
-			"To print the running configuration as a file: export.",
-		Version:   version,
-		Arguments: true,
-		First:     strings.Fields(strings.ToLower(strings.Join(slices.Concat(manage.Own(), manage.Operations, manage.MessageOperations, []string{"export"}), " "))),
-		Values:    values,
+			"To print the running configuration as a file: export. For the options and an example of one operation: help OPERATION.",
+		Version:     version,
+		Arguments:   true,
+		First:       append(manage.Names(), "help"),
+		Subcommands: manage.Subcommands(),
+		Values:      values,
 		Groups: []cli.Group{
 			{Flags: common},
 			{Flags: flags},
@@ -77,13 +77,24 @@ func Qdmanage(version string) *cli.Command {
 		},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
 			connection.Warnings = s.Err
-			if len(args) > 0 && strings.EqualFold(args[0], "export") {
-				return runExport(ctx, args[1:], export, &connection, s, flags, messageFlags)
+			if len(args) == 0 {
+				return cli.UsageError("No operation specified")
 			}
-			if err := refuseFlags("is only for export", nil, exportFlags); err != nil {
+			if strings.EqualFold(args[0], "help") {
+				return printHelp(command, args[1:], s)
+			}
+			operation, _ := manage.Lookup(args[0])
+			checked := []*pflag.FlagSet{exportFlags, messageFlags}
+			if !operation.IsTask() { // manage.Parse checks these options of a task, and may only warn
+				checked = append(checked, flags)
+			}
+			if err := checkOptions(operation, checked); err != nil {
 				return err
 			}
-			if len(args) > 0 && slices.Contains(manage.MessageOperations, strings.ToLower(args[0])) {
+			switch operation.Name {
+			case "export":
+				return runExport(ctx, args[1:], export, &connection, s)
+			case "send", "receive":
 				messages.Stdin, messages.Properties, messages.Bus, messages.Login = options.Stdin, options.Properties, connection.Bus(), connection.Login()
 				if flags.Changed("body") {
 					messages.Body = &options.Body
@@ -91,13 +102,7 @@ func Qdmanage(version string) *cli.Command {
 				if messageFlags.Changed("ttl") {
 					messages.TTL = &ttl
 				}
-				return runMessageOperation(ctx, args, messages, &connection, s, flags, messageFlags)
-			}
-			if len(args) > 0 && messageFlags.Changed("count") && takesCount(args[0]) {
-				return cli.UsageError(fmt.Sprintf("--count is only for send and receive; with %s, write count=%d", args[0], messages.Count))
-			}
-			if err := refuseFlags("is only for send and receive", nil, messageFlags); err != nil {
-				return err
+				return runMessageOperation(ctx, args, messages, &connection, s)
 			}
 			options.Indent = int(indent)
 			options.Named, options.Identified = flags.Changed("name"), flags.Changed("identity")
@@ -118,14 +123,31 @@ func Qdmanage(version string) *cli.Command {
 			return task.Run(ctx, agent, s.In, s.Out, s.Err)
 		},
 	}
+	return command
 }
 
-// takesCount reports whether a management operation has the argument count.
-func takesCount(operation string) bool {
-	for _, t := range config.Types() {
-		if slices.ContainsFunc(t.Arguments[strings.ToUpper(operation)], func(a config.Attribute) bool { return a.Name == "count" }) {
-			return true
-		}
+// checkOptions returns a usage error for the first given option that an operation does not use.
+func checkOptions(operation *manage.Operation, sets []*pflag.FlagSet) (err error) {
+	for _, set := range sets {
+		set.VisitAll(func(flag *pflag.Flag) {
+			if err == nil && flag.Changed {
+				err = operation.CheckOption(flag.Name, flag.Value.String())
+			}
+		})
 	}
-	return false
+	return err
+}
+
+// printHelp runs qdmanage help, whose optional argument is an operation.
+func printHelp(command *cli.Command, args []string, s cli.Streams) error {
+	name := strings.Join(args, " ")
+	if _, declared := manage.Lookup(name); !declared && name != "" && !strings.EqualFold(name, "help") {
+		text := fmt.Sprintf("there is no help for the operation '%s'", name)
+		if meant := spelling.Closest(name, manage.Names()); meant != "" {
+			text += fmt.Sprintf(" (did you mean '%s'?)", meant)
+		}
+		return cli.UsageError(text)
+	}
+	_, err := io.WriteString(s.Out, command.Help(name))
+	return err
 }

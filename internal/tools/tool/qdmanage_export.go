@@ -3,18 +3,13 @@ package tool
 import (
 	"context"
 
-	"github.com/spf13/pflag"
-
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/manage"
 )
 
 // runExport runs qdmanage export. It reports errors on stderr, because its output is usually
-// redirected to a configuration file. others are the options of the other operations.
-func runExport(ctx context.Context, args []string, o manage.ExportOptions, connection *cli.Connection, s cli.Streams, others ...*pflag.FlagSet) error {
-	if err := refuseFlags("does not apply to export", []string{"router", "edge-router"}, others...); err != nil {
-		return err
-	}
+// redirected to a configuration file.
+func runExport(ctx context.Context, args []string, o manage.ExportOptions, connection *cli.Connection, s cli.Streams) error {
 	if err := o.Check(args); err != nil {
 		return err
 	}

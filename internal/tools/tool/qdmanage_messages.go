@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-
-	"github.com/spf13/pflag"
 
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/tools/cli"
@@ -15,21 +12,11 @@ import (
 	"qdrouter/management/client"
 )
 
-// messageFlagNames lists the options that apply to send and to receive, besides the connection options.
-var messageFlagNames = map[string][]string{
-	"send":    {"count", "durable", "ttl", "stdin", "body", "properties"},
-	"receive": {"count", "json"},
-}
-
 // runMessageOperation runs qdmanage send or receive. Unlike the operations of 1.19, they report errors on stderr, where a pipeline
 // cannot mistake them for messages.
-func runMessageOperation(ctx context.Context, args []string, o manage.MessageOptions, connection *cli.Connection, s cli.Streams, flags ...*pflag.FlagSet) error {
-	operation := strings.ToLower(args[0])
-	if err := refuseFlags("does not apply to "+operation, messageFlagNames[operation], flags...); err != nil {
-		return err
-	}
+func runMessageOperation(ctx context.Context, args []string, o manage.MessageOptions, connection *cli.Connection, s cli.Streams) error {
 	parse := manage.ParseSend
-	if operation == "receive" {
+	if strings.EqualFold(args[0], "receive") {
 		parse = manage.ParseReceive
 	}
 	run, err := parse(args[1:], o)
@@ -53,16 +40,4 @@ func reportOnStderr(err error, s cli.Streams) error {
 		fmt.Fprintf(s.Err, "%s: %s\n", client.Class(err), safetext.EscapeLines(safetext.Redact(err.Error())))
 	}
 	return cli.ErrFound
-}
-
-// refuseFlags returns a usage error if an option other than the allowed ones was given.
-func refuseFlags(why string, allowed []string, sets ...*pflag.FlagSet) (err error) {
-	for _, set := range sets {
-		set.VisitAll(func(flag *pflag.Flag) {
-			if err == nil && flag.Changed && !slices.Contains(allowed, flag.Name) {
-				err = cli.UsageError(fmt.Sprintf("--%s %s", flag.Name, why))
-			}
-		})
-	}
-	return err
 }

@@ -4,37 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
-	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
 )
-
-// This file has the special cases of the operations on a queue's messages.
-
-// checkSelection refuses a command line with a condition that would be ignored, so that more messages than intended would be removed.
-func (t *Task) checkSelection() error {
-	operation := strings.ToLower(t.operation)
-	if !slices.Contains([]string{"purge", "move", "replay"}, operation) {
-		return nil
-	}
-	if t.opts.Stdin || t.opts.Body != "" {
-		return cli.UsageError(operation + " does not read --stdin or --body: write its arguments as NAME=VALUE")
-	}
-	selectors := 0
-	for _, arg := range t.args {
-		if strings.HasPrefix(arg, "selector=") {
-			selectors++
-		}
-	}
-	if extra, _ := t.extraProperties(); slices.ContainsFunc(extra, func(e client.Entry) bool { return e.Key == "selector" }) { // running it reports an error
-		selectors++
-	}
-	if selectors > 1 {
-		return cli.UsageError("selector is given more than once: join the conditions with AND or OR")
-	}
-	return nil
-}
 
 // browse runs BROWSE. The reply does not say whether it is complete, so after a full page browse asks for the next message, and sets
 // the footnote unless there is none.

@@ -1,0 +1,137 @@
+package manage
+
+// This file finds misspelled attributes, types and operations. Suggestions go to standard error,
+// because scripts match the error on standard output.
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/config"
+	"qdrouter/internal/base/spelling"
+	"qdrouter/management/client"
+)
+
+// didYouMean returns a suggestion to append to a warning, or "" if no name resembles the typed one.
+func didYouMean(typed string, names []string) string {
+	if meant := spelling.Closest(typed, names); meant != "" && meant != typed {
+		return fmt.Sprintf(" (did you mean '%s'?)", meant)
+	}
+	return ""
+}
+
+// attributeNames returns the current names of a type's attributes, or those of all types if the
+// schema has no such type.
+func attributeNames(typeName string) (names []string) {
+	types := config.Types()
+	if t := config.TypeByName(typeName); t != nil {
+		types = []*config.EntityType{t}
+	}
+	for _, t := range types {
+		for _, a := range slices.Concat(t.AllAttributes(), t.Unlisted) {
+			names = append(names, a.Name)
+		}
+	}
+	return names
+}
+
+// An unknownAttributeError is 1.19's ValidationError for an attribute that a type does not have.
+type unknownAttributeError struct {
+	error
+	name, typeName string
+}
+
+func (e *unknownAttributeError) Unwrap() error { return e.error }
+
+func unknownAttribute(name, typeName string) error {
+	return &unknownAttributeError{client.Failf("ValidationError", "Unknown attribute '%s' for '%s'", name, typeName), name, typeName}
+}
+
+// lenientTypes are the types whose CREATE or UPDATE succeeds with an unknown attribute, as in 1.19
+// (MG 4.3). For the other types, the router refuses the request.
+var lenientTypes = []string{
+	"router.config.address", "router.config.linkRoute", "router.config.autoLink", "router.config.exchange", "router.config.binding",
+	"router.connection.linkRoute", "connection", "router.link",
+}
+
+// ignoredAttributes returns the names among an entity's attributes that the router would ignore.
+func ignoredAttributes(attributes client.Map, typeName string) (names []string) {
+	t := config.TypeByName(typeName)
+	isLenient := t != nil && slices.Contains(lenientTypes, t.Name)
+	for _, e := range attributes {
+		isUnknown := isLenient && e.Key != "" && t.Lookup(e.Key) == nil && !slices.Contains(attributeNames(typeName), e.Key)
+		if isUnknown || (t == nil && unknownOption.MatchString(e.Key)) { // a request without a type may select a lenient one
+			names = append(names, e.Key)
+		}
+	}
+	return names
+}
+
+// ignoredOnStdin returns a warning for each key of the entities that the router will ignore. Such
+// a key is not an error, because a JSON file may have keys for other programs.
+func (t *Task) ignoredOnStdin(entities []any) (warnings []string) {
+	for _, item := range entities {
+		entity, _ := item.(client.Map)
+		typeName := longType(t.selectorFor(entity).Type)
+		for _, name := range ignoredAttributes(entity, typeName) {
+			warnings = append(warnings, fmt.Sprintf("'%s' on standard input is not an attribute of %s, and has no effect%s", name, typeName, didYouMean(name, attributeNames(typeName))))
+		}
+	}
+	slices.Sort(warnings)
+	return slices.Compact(warnings)
+}
+
+// unknownColumns returns a warning for each attribute of a query that is not among the known ones.
+func (t *Task) unknownColumns(known []string) (warnings []string) {
+	for i, arg := range t.args {
+		if arg == "" || slices.Contains(known, arg) || unknownOption.MatchString(arg) || t.followsUnknownOption(i) {
+			continue
+		}
+		if name, _, hasValue := strings.Cut(arg, "="); hasValue {
+			warnings = append(warnings, fmt.Sprintf("query takes names of attributes, and cannot select entities by %s=VALUE", name))
+		} else {
+			warnings = append(warnings, fmt.Sprintf("the router reports no attribute '%s'%s", arg, didYouMean(arg, attributeNames(t.opts.Type))))
+		}
+	}
+	return warnings
+}
+
+// suggestionFor returns a line that names the probable cause of a task's failure, or "".
+func (t *Task) suggestionFor(err error) string {
+	if e, ok := errors.AsType[*unknownAttributeError](err); ok {
+		if meant := spelling.Closest(strings.TrimLeft(e.name, "-"), attributeNames(e.typeName)); meant != "" {
+			return fmt.Sprintf("Did you mean %s=VALUE?", meant)
+		}
+		return ""
+	}
+	_, isRefusal := errors.AsType[*client.StatusError](err)
+	if !isRefusal && client.Class(err) != "ValidationError" {
+		return ""
+	}
+	if t.declared.words == propertyWords {
+		if meant := spelling.Within((len(t.operation)+1)/3, t.operation, Names()); meant != "" {
+			return fmt.Sprintf("Did you mean the operation %s?", meant)
+		}
+	}
+	if t.opts.Type != "" && config.TypeByName(t.opts.Type) == nil {
+		if meant := spelling.Closest(strings.TrimPrefix(t.opts.Type, config.Prefix+"."), TypeNames()); meant != "" {
+			return fmt.Sprintf("Did you mean --type %s?", meant)
+		}
+	}
+	if t.declared.words == keywordWords && t.startsWithName() && !slices.Contains(t.declared.keywordNames(), t.args[0]) && strings.Contains(t.declared.Synopsis, "--name") {
+		return fmt.Sprintf("Did you mean --name %s?", t.args[0])
+	}
+	return ""
+}
+
+// TypeNames returns the values of --type.
+func TypeNames() (names []string) {
+	for _, t := range config.Types() {
+		if t.Kind != config.KindBase && t.Kind != config.KindEmbedded {
+			names = append(names, t.ShortName())
+		}
+	}
+	return names
+}

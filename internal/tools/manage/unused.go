@@ -1,0 +1,162 @@
+package manage
+
+// This file finds the parts of a command line that its operation would not use (MG 12.6). An
+// operation that changes something refuses them, and one that only reads warns about them.
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"qdrouter/internal/tools/cli"
+	"qdrouter/management/client"
+)
+
+// unknownOption matches a mistyped option, which the parser of the command line passes on as an argument.
+var unknownOption = regexp.MustCompile(`^--?[A-Za-z][\w-]*(=|$)`)
+
+// CheckOption returns a cli.UsageError unless the operation uses an option.
+func (o *Operation) CheckOption(option, value string) error {
+	if o.uses(option) {
+		return nil
+	}
+	var users []string
+	ofTasks := false
+	for _, other := range table {
+		if other.uses(option) {
+			users, ofTasks = append(users, other.Name), ofTasks || other.IsTask()
+		}
+	}
+	text := fmt.Sprintf("--%s does not apply to %s", option, o.Name)
+	switch isInput := option == "stdin" || option == "body"; {
+	case !o.IsTask():
+	case isInput && !o.uses("stdin") && !o.uses("body"):
+		text = o.Name + " does not read --stdin or --body"
+		if len(o.Keywords) > 0 {
+			text += ": write its arguments as NAME=VALUE"
+		}
+	case o.words == attributeWords && (option == "body" || option == "properties"):
+		text += ": write the attributes as NAME=VALUE, or use --stdin"
+	case o.words == columnWords && (option == "name" || option == "identity"):
+		text += ", which lists every entity of the type: to select one, use read"
+	case !isInput && !ofTasks:
+		text = fmt.Sprintf("--%s is only for %s", option, strings.Join(users, " and "))
+		if slices.Contains(o.keywordNames(), option) {
+			text += fmt.Sprintf("; with %s, write %s=%s", o.Name, option, value)
+		}
+	}
+	return cli.UsageError(text)
+}
+
+// checkUnused refuses or warns about each part of the command line that the operation would not use.
+func (t *Task) checkUnused() error {
+	for _, problem := range slices.Concat(t.unusedOptions(), t.unusedWords()) {
+		if t.declared.changes() {
+			return cli.UsageError(problem)
+		}
+		t.warnings = append(t.warnings, problem)
+	}
+	return nil
+}
+
+// unusedOptions describes the options that the operation would ignore. Ignoring an empty value loses nothing.
+func (t *Task) unusedOptions() (problems []string) {
+	for _, option := range []struct {
+		name  string
+		given bool
+	}{
+		{"type", t.opts.Type != ""},
+		{"name", t.opts.Name != ""},
+		{"identity", t.opts.Identity != ""},
+		{"stdin", t.opts.Stdin},
+		{"body", hasContent(t.opts.Body)},
+		{"properties", hasContent(t.opts.Properties)},
+	} {
+		if err := t.declared.CheckOption(option.name, ""); option.given && err != nil {
+			problems = append(problems, err.Error())
+		}
+	}
+	if t.declared.words == noWords && t.declared.uses("properties") && hasContent(t.opts.Properties) && !t.hasSchemaArguments() {
+		problems = append(problems, "--properties applies to "+t.declared.Name+" only with --type queue, topic or subscription")
+	}
+	return slices.Compact(problems)
+}
+
+// hasContent reports whether the value of --body or --properties is more than nothing or an empty map.
+func hasContent(text string) bool {
+	value, err := client.ParseJSON([]byte(text))
+	m, isMap := value.(client.Map)
+	return text != "" && (err != nil || !isMap || len(m) > 0)
+}
+
+// unusedWords describes the arguments that the operation would ignore. An empty argument, which a
+// script's unset variable leaves, is not one of them.
+func (t *Task) unusedWords() (problems []string) {
+	o := t.declared
+	for i, arg := range t.args {
+		name, _, hasValue := strings.Cut(arg, "=")
+		switch {
+		case arg == "", t.followsUnknownOption(i):
+		case t.hasSchemaArguments(): // the schema refuses an unknown argument before the request
+		case unknownOption.MatchString(arg):
+			// As in 1.19, --NAME=VALUE is an attribute or a property, and fails or succeeds as one.
+			if !hasValue || (!o.changes() && o.words != propertyWords) {
+				problems = append(problems, o.Name+" has no option "+name)
+			}
+		case o.words == typeWord && t.opts.Type != "":
+			problems = append(problems, fmt.Sprintf("%s ignores the argument '%s', because --type is given", o.Name, name))
+		case o.words == keywordWords && !o.changes() && !slices.Contains(o.keywordNames(), name) && !slices.Contains(standardProperties, name):
+			problems = append(problems, fmt.Sprintf("%s has no argument '%s'%s", o.Name, name, didYouMean(name, o.keywordNames())))
+		}
+	}
+	if t.hasSchemaArguments() && t.countSelectors() > 1 { // only the last one is sent, which selects more messages than intended
+		problems = append(problems, "selector is given more than once: join the conditions with AND or OR")
+	}
+	return problems
+}
+
+// standardProperties are the application properties that any request may have (MG 2.1).
+var standardProperties = []string{"type", "name", "identity", "locales", "entityType"}
+
+// followsUnknownOption reports whether an argument may be the value of a misspelled option. No
+// warning repeats such an argument, because it may be a password.
+func (t *Task) followsUnknownOption(i int) bool {
+	return i > 0 && !unknownOption.MatchString(t.args[i]) && unknownOption.MatchString(t.args[i-1]) && !strings.Contains(t.args[i-1], "=")
+}
+
+func (t *Task) countSelectors() (n int) {
+	for _, arg := range t.args {
+		if strings.HasPrefix(arg, "selector=") {
+			n++
+		}
+	}
+	extra, _ := t.extraProperties() // running the task reports an error
+	if _, given := extra.Get("selector"); given {
+		n++
+	}
+	return n
+}
+
+// checkArgumentsWithStdin refuses an argument of create or update with --stdin, unless every entity
+// on standard input has the same value.
+func (t *Task) checkArgumentsWithStdin(entities []any) error {
+	for _, arg := range t.args {
+		name, text, _ := strings.Cut(arg, "=")
+		differs := func(item any) bool {
+			entity, _ := item.(client.Map)
+			value, given := entity.Get(name)
+			switch s := t.selectorFor(entity); name {
+			case "type":
+				return longType(s.Type) != longType(text)
+			case "name":
+				return s.Name != text
+			}
+			return !given || fmt.Sprint(value) != text
+		}
+		if arg != "" && slices.ContainsFunc(entities, differs) {
+			return cli.UsageError(fmt.Sprintf("%s --stdin would ignore the argument '%s': put all attributes in the JSON", t.declared.Name, name))
+		}
+	}
+	return nil
+}
