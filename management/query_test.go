@@ -17,6 +17,7 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/problem"
+	"qdrouter/internal/tap"
 	"qdrouter/linkroute"
 	"qdrouter/router"
 )
@@ -321,6 +322,7 @@ func TestColumnsHaveTheirWireType(t *testing.T) {
 	b.kindOf("nameStatus").rows = func(*Agent, viewer) table {
 		return &snapshot[nameStatusRow]{[]nameStatusRow{{blocked: &router.Blocked{}}}, nameStatusColumns}
 	}
+	b.kindOf("tap").rows = func(*Agent, viewer) table { return &snapshot[*tap.Tap]{[]*tap.Tap{{}}, tapColumns} }
 	b.problems = problem.NewList(func(raise problem.Raise) { b.DetectProblems(time.Hour, raise) })
 	b.core.stats.MemoryUsage = 1
 	b.core.failures.Recent = []router.Failure{{What: router.LinkRefused}}

@@ -18,10 +18,12 @@ const usage = `usage: qdstat [-h] [--version] [--completion SHELL] [-v] [-g | -c
               --topics | --subscriptions | --cluster | --replication |
               --vhosts | --vhostgroups | --vhoststats | --log | --failures |
               --clients | --neighbours | --all-entities | --why ADDRESS |
-              --doctor | --events | --top | --trace ADDRESS | --rollout]
-              [--all-routers | -r ROUTER-ID | -d EDGE-ROUTER-ID]
-              [--limit LIMIT] [--csv] [--json] [--watch SECONDS] [--send]
-              [-b URL] [-t SECS] [--ssl-certificate CERT] [--ssl-key KEY]
+              --doctor | --events | --top | --trace ADDRESS | --rollout |
+              --tap ADDRESS] [--all-routers | -r ROUTER-ID |
+              -d EDGE-ROUTER-ID] [--limit LIMIT] [--csv] [--json]
+              [--watch SECONDS] [--send] [--with-replies] [--outcome OUTCOMES]
+              [--count COUNT] [--with-bodies] [-b URL] [-t SECS]
+              [--ssl-certificate CERT] [--ssl-key KEY]
               [--ssl-trustfile TRUSTED-CA-DB] [--ssl-password PASSWORD]
               [--ssl-password-file SSL-PASSWORD-FILE]
               [--sasl-mechanisms SASL-MECHANISMS]
@@ -45,6 +47,11 @@ func TestUsageErrors(t *testing.T) {
 		{"--watch -1", "argument --watch: must be more than 0 seconds"},
 		{"--rollout --watch 1", "argument --watch: not allowed with argument --rollout"},
 		{"--ro", "argument -r/--router: expected one argument"}, // not --rollout
+		{"--count 1", "argument --count: only with argument --tap"},
+		{"--tap a --count 0", "argument --count: must be more than 0"},
+		{"--tap a --csv", "argument --csv: not allowed with argument --tap"},
+		{"--tap /", "argument --tap: the address is empty"},
+		{"--tap a --outcome rejectd", `argument --outcome: "rejectd" is not an outcome: choose from accepted, rejected, released, modified, presettled, dropped, none`},
 		{"--watch", "argument --watch: expected one argument"},
 		{"foo --bar", "unrecognized arguments: foo --bar"},
 		{"-t x", "argument -t/--timeout: invalid float value: 'x'"},

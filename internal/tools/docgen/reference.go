@@ -302,6 +302,7 @@ var operationTexts = []struct{ name, text string }{
 	{"BROWSE", "return the properties and the start of the body of a queue's messages, without consuming them"},
 	{"RESUME-FLOW", "resume the paused senders of a queue without waiting for it to empty"},
 	{"PROMOTE", "make the replica of another site's queue live, or all replicas of a replicationBridge; returns state: done, or begun while the last messages are in flight"},
+	{"GET-LINES", "return the new lines of a tap to the client that has created it, and keep the tap open"},
 	{"GET-ROUTERS", "list the brokers of the network with their routers. A QUERY of queues, topics or subscriptions with the property router is answered by that router"},
 	{"RESUME", "restart a replicationBridge that has stopped at a gap; its replicas are resynced from the source"},
 	{"TRANSFER", "transfer the leadership of a brokerCluster to a member"},

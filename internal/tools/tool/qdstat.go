@@ -41,7 +41,7 @@ func Qdstat(version string) *cli.Command {
 	tapping := newTapOptions()
 
 	target := cli.NewFlags()
-	target.BoolVar(&options.AllRouters, "all-routers", false, "show every router of the network, one after the other")
+	target.BoolVar(&options.AllRouters, "all-routers", false, "show every interior router, one after the other; --events and --top include edge routers too")
 	connection.TargetFlags(target)
 
 	output := cli.NewFlags()

@@ -18,11 +18,11 @@ type tapOptions struct {
 
 func newTapOptions() *tapOptions {
 	o := &tapOptions{flags: cli.NewFlags()}
-	o.flags.BoolVar(&o.request.Replies, "replies", false, "also show the messages to the reply addresses")
+	o.flags.BoolVar(&o.request.Replies, "with-replies", false, "also show the messages to the reply addresses")
 	o.flags.StringVar(&o.outcomes, "outcome", "", "show only these `OUTCOMES`, such as rejected,released")
 	o.flags.IntVar(&o.request.Count, "count", 0, "stop after `COUNT` lines")
-	o.flags.BoolVar(&o.request.Bodies, "bodies", false, "show the first 256 bytes of each body")
-	cli.MarkAdded(o.flags, "replies", "outcome", "count", "bodies")
+	o.flags.BoolVar(&o.request.Bodies, "with-bodies", false, "show the first 256 bytes of each body")
+	cli.MarkAdded(o.flags, "with-replies", "outcome", "count", "with-bodies")
 	return o
 }
 
