@@ -61,10 +61,14 @@ func (d *discardState) backlogged(k *core) bool {
 
 // MarkConfigured tells the broker that its configured templates and queues now exist, so that it
 // may move expired messages to them; see [Options.AwaitsConfiguration].
-func (b *Broker) MarkConfigured() {
+func (b *Broker) MarkConfigured() { b.SetConfigured(true) }
+
+// SetConfigured is [Broker.MarkConfigured] if configured is true. Otherwise the broker stops moving
+// expired messages until it is marked again.
+func (b *Broker) SetConfigured(configured bool) {
 	k := b.lock()
 	defer k.unlock()
-	k.hasConfiguration = true
+	k.hasConfiguration = configured
 }
 
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is

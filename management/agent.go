@@ -89,6 +89,8 @@ type Agent struct {
 	stepSince atomic.Pointer[time.Time] // see followBrokers
 	parked    []*pendingRequest         // owned by the agent's goroutine
 
+	withoutText sync.Map // the names of the brokers that lack their stores' texts; written under changing, see LacksStoredText
+
 	changing         chan struct{}            // a lock that guards the fields below; see lock.go
 	inLifeCycle      bool                     // its holder does not hold mu
 	waypoints        map[string]*waypoint     // by queue name

@@ -25,10 +25,11 @@ func createBroker(a *Agent, e *entity) error {
 	return nil
 }
 
-// markConfigured lets a broker's messages expire into other queues. A request may have deleted it while the lock was released.
+// markConfigured lets a broker's messages expire into other queues, unless the broker lacks its store's text. A request may
+// have deleted the broker while the lock was released.
 func (a *Agent) markConfigured(name string) {
 	if b := a.server.Broker(name); b != nil {
-		b.MarkConfigured()
+		b.SetConfigured(!a.LacksStoredText(name))
 	}
 }
 
@@ -67,6 +68,7 @@ func deleteBroker(a *Agent, e *entity) error {
 	a.mu.unwatch()
 	err := a.server.DeleteBroker(name)
 	delete(a.lists, name)
+	a.withoutText.Delete(name)
 	a.directory.RemoveBroker(name)
 	return err
 }

@@ -287,6 +287,7 @@ func (a *Agent) followCluster(name string, queues []queue.Definition) {
 	a.noteLostLeadership(name)
 	a.describeBroker(name) // the cluster's id may be new
 	applied, text := sections.Applied(broker.AppliedSectionsIn(queues))
+	a.compareTexts(name, text)
 	a.followStoredText(name, text)
 	f := &a.listOf(name).followed
 	f.file, f.awaited, f.spellings = a.currentConfig, map[string]bool{}, map[string]string{}

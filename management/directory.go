@@ -82,7 +82,6 @@ type brokerList struct {
 	opened       *broker.Broker         // the instance whose queues were restored; a cluster's leader has a new one for each term
 	fromTemplate map[directory.Key]bool // the listed templates, and their queues that are listed by name
 	outdated     bool                   // the broker's header or templates may have changed
-	lacksText    bool                   // the configuration lacks the sections of the shared text in the broker's store
 	followed     followedStore          // the state of the store while the broker is a cluster's follower
 }
 
@@ -178,6 +177,10 @@ func (a *Agent) updateList(name string, b *broker.Broker, l *brokerList) {
 	if err != nil {
 		return
 	}
+	if b.Where() == nil && a.LacksStoredText(name) { // a review would treat the withheld templates as removed
+		a.describeBroker(name)
+		return
+	}
 	var templates map[directory.Key]directory.Entry
 	var byName []queue.Definition
 	var shadowing []directory.Key
@@ -236,7 +239,7 @@ func (a *Agent) describeBroker(name string) {
 			h.ID = directory.ClusterID(s.Cluster)
 		}
 	}
-	a.directory.DescribeBroker(name, h, opened != nil && h.ID != "" && !a.listOf(name).lacksText)
+	a.directory.DescribeBroker(name, h, opened != nil && h.ID != "" && !a.LacksStoredText(name))
 }
 
 // StandingChanged notifies the agent that another broker's list has changed the standing of a name. It does not block.

@@ -103,6 +103,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	r.addDone(slices.Concat(c.logs, c.vhosts)...)
 	a.reloading = true
 	release := a.directory.HoldRemovals()
+	a.suspendBrokersWithoutText(file)
 	a.reloadBrokers(&r, c.brokers, opened)
 	a.reloadLists(&r, lists) // before the connectors of a routerPort, whose peers must be listed
 	a.reloadEntities(&r, c.entities)

@@ -3,6 +3,7 @@ package management
 import (
 	"slices"
 
+	"qdrouter/broker"
 	"qdrouter/config"
 	"qdrouter/internal/problem"
 	"qdrouter/management/internal/sections"
@@ -71,6 +72,9 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 	for _, e := range a.brokers() {
 		name := e.Str("name")
 		if !a.isInService(name) {
+			if m := a.server.Cluster(name); m != nil {
+				a.compareTexts(name, StoredSharedText(broker.AppliedSectionsIn(m.Definitions())))
+			}
 			continue
 		}
 		plan := a.planFor(name)
@@ -80,31 +84,77 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 			}
 			a.storeRecord(name, plan.Record())
 		}
-		lacked := a.listOf(name).lacksText
-		if a.compareTexts(name, plan.StoredText()); lacked != a.listOf(name).lacksText {
-			a.describeBroker(name)
+		lacked := a.LacksStoredText(name)
+		if a.compareTexts(name, plan.StoredText()); lacked != a.LacksStoredText(name) {
+			a.updateLists()
+			a.markConfigured(name)
 		}
 	}
 }
 
-// compareTexts lists a problem while the shared text in a broker's store supersedes the router's. A broker without
-// the sections of its store's text does not state its list of names, because that would lack the templates.
+// LacksStoredText reports whether a broker lacks the sections of the shared text in its store. Such a broker is not
+// configured: it reviews no templates, states no list, moves no expired messages and should not be its cluster's
+// leader (CFG B42b). LacksStoredText does not block.
+func (a *Agent) LacksStoredText(broker string) bool {
+	_, lacks := a.withoutText.Load(broker)
+	return lacks
+}
+
+// setLacksStoredText sets the result of LacksStoredText. A broker stops moving expired messages at once, and resumes at markConfigured.
+func (a *Agent) setLacksStoredText(broker string, lacks bool) {
+	if lacks == a.LacksStoredText(broker) {
+		return
+	}
+	a.listOf(broker).outdated = true
+	if lacks {
+		a.withoutText.Store(broker, true)
+		a.markConfigured(broker)
+	} else {
+		a.withoutText.Delete(broker)
+	}
+}
+
+// suspendBrokersWithoutText marks the running brokers to which file does not give the sections of their stores' texts.
+// A reload calls it before it changes any template.
+func (a *Agent) suspendBrokersWithoutText(file *config.Config) {
+	if file.SharedConfiguration() == nil {
+		return
+	}
+	for _, e := range file.Of("broker") {
+		name := e.Str("name")
+		if b := a.runningBroker(name); b != nil && StoredSharedText(b.AppliedSections()).Supersedes(file.SharedTextOf(name)) {
+			a.setLacksStoredText(name, true)
+		}
+	}
+}
+
+// compareTexts notes whether the running configuration gives a broker the sections of stored, the text in its store.
+// It lists a problem while that text supersedes the router's.
 func (a *Agent) compareTexts(broker string, stored *config.SharedText) {
 	key, c := findingKey{outdatedText, "broker/" + broker}, a.currentConfig
 	if c.SharedConfiguration() == nil {
 		stored = nil
 	}
-	lacksText := stored.Supersedes(c.SharedTextOf(broker))
-	a.listOf(broker).lacksText = lacksText
-	if c.Shared == nil || !stored.Supersedes(c.Shared) { // a missing text is a problem of its own
+	used, isFollower := c.SharedTextOf(broker), a.isFollower(broker)
+	lacks := stored.Supersedes(used)
+	a.setLacksStoredText(broker, lacks)
+	isUntried := isFollower && lacks && used != nil                   // followStoredText has the server try the text
+	if c.Shared == nil || !stored.Supersedes(c.Shared) || isUntried { // a missing text is a problem of its own
 		a.findings.resolve(key.identity, key.cause)
 		return
 	}
-	severity, effect := problem.Warning, "keeps the queues, topics and templates of its store's text"
-	if lacksText {
-		severity, effect = problem.Critical, "can use neither text, and counts as offline"
+	f := finding{broker: broker}
+	severity, effect := problem.Critical, "can use neither text, and counts as offline"
+	switch {
+	case !lacks:
+		severity, effect = problem.Warning, "keeps the queues, topics and templates of its store's text"
+	case isFollower:
+		f.broker = "" // a follower hides the findings that belong to its broker
+		severity, effect = problem.Warning, "can use neither text, so this member cannot serve as the cluster's leader"
+	case a.server.Cluster(broker) != nil:
+		effect = "can use neither text, so the clients of its templates wait until another member takes over as the cluster's leader"
 	}
-	p := problem.SharedConfiguration.New(severity, "", "The store of broker %s has serial %d of the shared file, but router %s uses another text with serial %d. The broker %s",
+	f.Problem = problem.SharedConfiguration.New(severity, "", "The store of broker %s has serial %d of the shared file, but router %s uses another text with serial %d. The broker %s",
 		broker, stored.Serial, a.routerID, c.Shared.Serial, effect).Advising("publish a shared file with a higher serial; if the log says why the router has refused the store's text, correct that and reload it")
-	a.findings.add(key, finding{Problem: p, broker: broker})
+	a.findings.add(key, f)
 }
