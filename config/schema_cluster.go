@@ -35,7 +35,7 @@ var clusterTypes = []EntityType{
 			{Name: "watchdogInterval", Type: Integer, Unit: Seconds, Default: int64(5),
 				Description: "maximum duration of a disk write, in seconds. After that this member stops responding, so that another can become the leader. A leader that cannot commit for this long steps down"},
 			{Name: "spreadLeaders", Type: Boolean, Default: true,
-				Description: "whether this member hands over or takes over the leadership to even out the number of leaders among routers with several clusters, or because the leader's disk is slow. If false, it becomes the leader only by an election, a drain or a transfer"},
+				Description: "whether this member hands over or takes over the leadership to even out the number of leaders among routers with several clusters, or because the leader's disk is slow or its router cannot use the cluster's shared file. If false, it becomes the leader only by an election, a drain or a transfer"},
 			{Name: "clusterName", Type: String,
 				Description: "name of the cluster. The attribute name is that of the Qpid C++ broker"},
 			{Name: "memberID", Type: String,

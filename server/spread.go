@@ -38,8 +38,8 @@ type spreadCluster struct {
 	slowFor   time.Duration // how long it has been a leader with a slow disk
 }
 
-// startSpreading moves leaders off a slow disk, and off a router that leads too many clusters, until stop is called.
-// leaveClusters waits for the end.
+// startSpreading moves leaders off a slow disk, off a broker that lacks its store's shared text, and off a router that leads
+// too many clusters, until stop is called. leaveClusters waits for the end.
 func (s *Server) startSpreading() (stop func()) {
 	p := &spreader{Server: s}
 	for _, c := range s.cfg.Of("brokerCluster") {
@@ -51,7 +51,7 @@ func (s *Server) startSpreading() (stop func()) {
 			for sleep(ctx, spreadInterval) {
 				for _, c := range p.clusters {
 					c.committed = append(c.committed[max(0, len(c.committed)-spreadMaxLag):], c.Status().Committed)
-					p.relieveIfSlow(ctx, c)
+					p.relieve(ctx, c)
 				}
 				if len(p.clusters) > 1 {
 					p.spread(ctx)
@@ -76,7 +76,7 @@ func (p *spreader) review() (move spreadMove, due bool) {
 		p.state, p.since = state, time.Now()
 	}
 	for _, c := range p.clusters {
-		c.ReportSpread(cluster.Spread{Leads: v.leads(), Takes: ready && c.enabled, Claims: move.broker != ""})
+		c.ReportSpread(cluster.Spread{Leads: v.leads(), Takes: ready && p.mayTakeOver(c), Claims: move.broker != ""})
 	}
 	v.unchanged = time.Since(p.since)
 	return v.plan()
@@ -110,8 +110,16 @@ func (p *spreader) observe(ready bool) (v spreadView, state string) {
 }
 
 // mustStay reports whether the router may not hand the cluster over by itself now.
-func (c *spreadCluster) mustStay() bool {
-	return !c.enabled || c.IsChosen() || c.CommonVersion() < format.Cluster || time.Now().Before(c.pause.until)
+func (c *spreadCluster) mustStay() bool { return c.IsChosen() || !c.mayHandOver() }
+
+// mayHandOver reports whether the cluster's settings, its members' releases and the pause allow a handover now.
+func (c *spreadCluster) mayHandOver() bool {
+	return c.enabled && c.CommonVersion() >= format.Cluster && !time.Now().Before(c.pause.until)
+}
+
+// mayTakeOver reports whether this router's configuration lets its member take over the cluster.
+func (p *spreader) mayTakeOver(c *spreadCluster) bool {
+	return c.enabled && !p.agent.LacksStoredText(c.broker)
 }
 
 func (p *spreader) reaches(id string) bool {

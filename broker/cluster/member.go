@@ -134,7 +134,7 @@ type Member struct {
 	spread        atomic.Pointer[Spread]
 	chosenTerm    atomic.Uint64 // the Raft term in which an operator chose this member as the leader
 	termsEntered  atomic.Uint64 // number of Raft terms entered since the start; see Status.Elections
-	willing       atomic.Bool   // the router would take over from a slow leader; see Status.Willing
+	willing       atomic.Bool   // the router would take over from a slow or unconfigured leader; see Status.Willing
 	resignedTerm  atomic.Uint64 // the last Raft term that this member began to hand over; reset to 0 if it stays leader
 	returnedEpoch uint64        // the broker run (epoch) that returns counts for; owned by the running epoch
 	returns       int           // attempts to hand the leadership back (see maxReturns); owned by the running epoch

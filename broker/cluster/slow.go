@@ -48,5 +48,5 @@ func (m *Member) probeSlowDisks(others []*Status, before uint64) (last uint64) {
 }
 
 // ReportWilling tells the other members, through [Status.Willing], whether this router would take
-// over from a slow leader.
+// over from a slow or unconfigured leader.
 func (m *Member) ReportWilling(willing bool) { m.willing.Store(willing) }

@@ -67,7 +67,7 @@ type Status struct {
 	Elections  uint64         `json:",omitempty"` // number of Raft terms that it has entered since its start
 	Deposed    int            `json:",omitempty"` // how often it has lately lost the leadership without handing it over
 	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
-	Willing    bool           `json:",omitempty"` // its router would take over from a slow leader; unlike Spread.Takes, also with only one cluster
+	Willing    bool           `json:",omitempty"` // its router would take over from a slow or unconfigured leader; unlike Spread.Takes, also with only one cluster
 	// Holds is the id of the broker run (epoch) whose in-memory state, such as temporary queues, it
 	// still has; 0 = none. A new leader may hand the leadership back to it; see legacy.
 	Holds uint64 `json:",omitempty"`
