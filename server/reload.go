@@ -89,7 +89,7 @@ func (s *Server) loadForReload(load func() (*config.Config, error)) (own, cfg *c
 		cfg, err = s.withSharedForReload(own)
 	}
 	if err == nil && cfg.Shared != nil {
-		cfg, _ = s.withStoredTexts(cfg, s.storedTexts(cfg, storedText{}))
+		cfg, err = s.keepingStoredTexts(cfg, s.storedTexts(cfg, storedText{}))
 	}
 	return own, cfg, err
 }

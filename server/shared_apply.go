@@ -49,7 +49,9 @@ func (s *Server) applySharedText(text *config.SharedText, origin string, stores 
 	if err != nil {
 		return false, err
 	}
-	cfg, _ = s.withStoredTexts(cfg, stores)
+	if cfg, err = s.keepingStoredTexts(cfg, stores); err != nil {
+		return true, err
+	}
 	if _, err = s.agent.PlanReload(cfg); err != nil {
 		return true, err
 	}
@@ -120,6 +122,18 @@ func (s *Server) withStoredTexts(cfg *config.Config, stores []storedText) (_ *co
 		_, err := s.agent.PlanReload(trial)
 		return err
 	})
+}
+
+// keepingStoredTexts is withStoredTexts for a new own file or a new text. It returns an error if cfg would leave a
+// broker without its store's text, unless the broker lacks that text already.
+func (s *Server) keepingStoredTexts(cfg *config.Config, stores []storedText) (*config.Config, error) {
+	cfg, refusals := s.withStoredTexts(cfg, stores)
+	for _, t := range stores {
+		if t.text.Supersedes(cfg.SharedTextOf(t.broker)) && !t.text.Supersedes(s.current.SharedTextOf(t.broker)) {
+			return nil, errors.Join(fmt.Errorf("broker %s would lose its shared queues, topics and templates", t.broker), refusals)
+		}
+	}
+	return cfg, nil
 }
 
 // adoptStoredText makes the highest-ranking stored text that the router can apply its own, if that supersedes the router's.
