@@ -9,10 +9,10 @@ import (
 
 // This file decides which shared text gives a broker its queues, topics, subscriptions and templates (CFG B42).
 
-// Supersedes reports whether t, the text in a broker's store, wins over a router's text. It does unless the
-// router has the same text, or one with a higher serial. Either may be nil.
-func (t *SharedText) Supersedes(routers *SharedText) bool {
-	return t != nil && (routers == nil || t.Serial >= routers.Serial && t.Digest != routers.Digest)
+// Supersedes reports whether t, the text in a broker's store, must be used instead of routerText. That is so
+// unless routerText is the same text, or has a higher serial. Either text may be nil.
+func (t *SharedText) Supersedes(routerText *SharedText) bool {
+	return t != nil && (routerText == nil || t.Serial >= routerText.Serial && t.Digest != routerText.Digest)
 }
 
 // SharedTextOf returns the text from which c has the shared sections of a broker, or nil if there is none.

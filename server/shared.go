@@ -27,7 +27,7 @@ type sharedExchange struct {
 	hold    clientHold
 
 	inForce      atomic.Pointer[config.SharedText] // nil = none
-	storeChanged atomic.Bool                       // the store of a cluster's follower has a text that wins over inForce
+	storeChanged atomic.Bool                       // the store of a cluster's follower has a text that supersedes the text of its broker's sections
 
 	// Guarded by Server.reloading.
 	subscribed bool // since the router first had a sharedConfiguration section
