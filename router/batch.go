@@ -184,6 +184,7 @@ type inCredit struct {
 	// unresponsive, if set, replaces n. It is the id of a delivery that waits only for unresponsive
 	// consumers, and whose credit advanceCredit is to return before the settlement.
 	unresponsive amqp.Opt[amqp.Serial]
+	large        amqp.Opt[amqp.Serial] // the id of a presettled message to remove from the sender's largeMessages
 }
 
 // A senderDisposition is the sender's disposition of a delivery, to be passed to the receiver of
@@ -467,6 +468,9 @@ func (b *batch) run() {
 		for _, k := range s.credits {
 			if k.dropped {
 				k.in.counts.DroppedPresettled += uint64(k.n)
+			}
+			if k.large.Set {
+				k.in.window.large.remove(k.large.V)
 			}
 			switch {
 			case k.unresponsive.Set:

@@ -324,6 +324,9 @@ func (cr *connReader) routeBuffered() {
 	if len(b.messages) == 0 {
 		return
 	}
+	if cr.mayWaitForMemory() {
+		cr.awaitOutbox(b.messages...)
+	}
 	lc, usesQueues := cr.lock(), false
 	for i := range b.messages {
 		m := &b.messages[i]
@@ -434,7 +437,6 @@ func (lc *lockedConn) registerDelivery(m *message, b *batch) {
 	if m.span != nil {
 		lc.attachSpan(d, m.span)
 	}
-	in.window.large.add(d, m.largeKiB())
 	in.counts.Unsettled++
 	in.sess.inDispositionCache.invalidate(d.id)
 	in.sess.in.Put(d.id, d)

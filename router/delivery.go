@@ -194,7 +194,7 @@ func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 	}
 	d.prev = nil
 	d.next = nil
-	in.window.large.remove(d)
+	in.window.large.remove(d.id)
 	in.counts.Unsettled--
 	in.sess.in.Take(d.id)
 }

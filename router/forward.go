@@ -146,9 +146,8 @@ func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 			s = cr.newStream(l, p)
 		}
 		m.in.window.noteCopyTo(l.out.conn, creditTo.isSet() && l.a.hasOneConsumerPerMessage())
-		if creditTo.isSet() {
-			creditTo.kib = m.largeKiB()
-			m.in.window.large.change(int32(creditTo.kib))
+		if len(l.m.payload) >= minLargeSize || p != nil {
+			cr.countLarge(l, &creditTo)
 		}
 		cr.r.sendCopy(l, s, creditTo, cr.b)
 		creditTo = creditHold{}

@@ -101,8 +101,9 @@ func (o *outTransfer) isMulticast() bool {
 	return (o.stream != nil && o.stream.multicast) || (o.address != nil && !o.address.hasOneConsumerPerMessage())
 }
 
-// needsMemory reports whether only messageMemory limits how much may wait with o on its link. Control
-// messages are always queued: they are few, and routing depends on them.
+// needsMemory reports whether o must find space in messageMemory before it waits on its link. It need
+// not if credit bounds that link's queue, or if its outbox has paid for it. Control messages are always
+// queued: they are few, and routing depends on them.
 func (o *outTransfer) needsMemory() bool {
 	if o.out.passesCredit() { // the receiver's credit bounds the number of messages, but not their size
 		return o.stream != nil && o.stream.from.sess.streams.backlog.Load() > outputHighWater
@@ -139,7 +140,7 @@ func (lc *lockedConn) canQueue(o *outTransfer, b *batch) bool {
 type memoryPressure struct {
 	due      atomic.Bool             // the timer goroutine has work to do
 	refused  atomic.Uint64           // messages refused for lack of memory
-	fullLink atomic.Pointer[outLink] // the latest link of noteBacklog, or nil
+	fullLink atomic.Pointer[outLink] // the latest link whose backlog was freeing needed memory, or nil; see awaitBuffer
 
 	mu         sync.Mutex       // guards the next three fields; taken after a connection's mutex
 	paused     []memoryWait     // the readers that wait for memory, in order

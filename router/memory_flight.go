@@ -1,21 +1,19 @@
 package router
 
 import (
-	"math"
-	"sync/atomic"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/base/bufpool"
 	"qdrouter/router/internal/budget"
-	"qdrouter/router/internal/slowconsumer"
 )
 
 // This file keeps each sender's [budget.Flight] up to date: the bytes that it has in flight through
 // other routers (RT F94b).
 
 // updateFlight counts the bytes of the link's messages that hold credit, if they go to other
-// routers. hasMoved reports whether one of them has just ended. A message that is incomplete or
-// waits in the reader does not count, because no outcome could end its wait.
+// routers. hasMoved reports whether one of them has just ended. A message that is still in this
+// router's reader does not count, because no outcome could end its wait.
 func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	w, a := &in.window, in.addr.Load()
 	isCounted := in.countsFlight()
@@ -24,15 +22,12 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	}
 	state := budget.FlightState{HasMoved: hasMoved, Now: lc.r.now()}
 	if isCounted {
-		each := queuedSize(int(w.BytesOf(1)))
-		if count := in.held() - w.heldBack.messages - int(oneIf(in.amqp.IsArriving())); count > 0 {
-			state.Bytes = max(int64(each)*int64(count), int64(w.large.kib.Load())<<10-int64(w.heldBack.bytes))
-		}
+		state.Bytes = in.flightBytes()
 	}
 	if a != nil {
 		state.AddressMovedAt = a.movedAt.Load()
-		if hasMoved && state.Now-state.AddressMovedAt > movedAtStep {
-			a.movedAt.Store(state.Now)
+		if hasMoved {
+			a.noteMoved(state.Now)
 		}
 	}
 	w.flight.Update(&lc.r.budget, state)
@@ -41,61 +36,82 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	}
 }
 
-// queuedSize returns the memory that a message of size bytes takes where it waits.
-func queuedSize(size int) int {
-	if size > bufpool.Min {
-		return bufpool.Capacity(size)
-	}
-	return size
+// flightBytes returns the memory that the sender's messages would take if they all waited at the next
+// router. The link's connection must be locked.
+func (in *inLink) flightBytes() int64 {
+	w := &in.window
+	small := max(in.held()-len(w.large.sizes), 0)
+	return max(w.large.bytes+int64(small)*min(w.BytesOf(1), minLargeSize)-int64(w.heldBack), 0)
 }
 
-// largeMessages sums the large messages of an anonymous sender that hold credit. The mean size cannot
-// tell what such a sender has in flight: its small messages may all end at once, while its large ones
-// wait for another consumer.
+// largeMessages has the sizes of a sender's large messages that have gone to another router, and hold
+// credit. The sender's mean size would serve only if its messages were alike.
 type largeMessages struct {
-	kib       atomic.Int32
-	unsettled map[*delivery]uint16 // each unsettled message's part of kib; guarded by the connection's lock
+	sizes map[amqp.Serial]int // by delivery id
+	bytes int64               // the sum of sizes
 }
 
 // minLargeSize is the size in bytes from which largeMessages counts a message.
 const minLargeSize = 4 << 10
 
-// largeKiB returns the message's part of its sender's largeMessages, which is 0 for most messages.
-func (m *message) largeKiB() uint16 {
-	in, size := m.in, len(m.payload)
-	if size < minLargeSize || !in.anonymous || in.fromRouter {
-		return 0
+// set records the size of a message, in place of any earlier one.
+func (l *largeMessages) set(id amqp.Serial, size int) {
+	if l.sizes == nil {
+		l.sizes = map[amqp.Serial]int{}
 	}
-	if m.incomplete {
-		size = max(size, in.window.lastStreamSize)
-	}
-	return uint16(min(queuedSize(size)>>10, math.MaxUint16))
+	l.bytes += int64(size - l.sizes[id])
+	l.sizes[id] = size
 }
 
-// change adds kib, which may be negative, to the sum.
-func (l *largeMessages) change(kib int32) {
-	if kib != 0 {
-		l.kib.Add(kib)
+// remove forgets a message that no longer holds credit, if it is known.
+func (l *largeMessages) remove(id amqp.Serial) {
+	if len(l.sizes) > 0 {
+		l.bytes -= int64(l.sizes[id])
+		delete(l.sizes, id)
 	}
 }
 
-// add counts the unsettled delivery d, unless kib is 0.
-func (l *largeMessages) add(d *delivery, kib uint16) {
-	if kib == 0 {
+// flightSize returns the memory that the next router needs for a message, or for the part of it that
+// has been sent. That router buffers about one more streamThreshold before it can stop a stream
+// (RT F63).
+func flightSize(size int, isComplete bool) int {
+	switch {
+	case !isComplete:
+		return size + streamThreshold
+	case size > bufpool.Min && size < streamThreshold:
+		return bufpool.Capacity(size)
+	}
+	return size
+}
+
+// countLarge adds the copy l to its sender's largeMessages, if it belongs there. hold is the credit that
+// a presettled message holds.
+func (cr *connReader) countLarge(l *leg, hold *creditHold) {
+	m := l.m
+	isOnward := l.out.conn.opts.Role.OfRouters() && l.a.hasOneConsumerPerMessage() && !m.in.fromRouter
+	if !isOnward || (m.d == nil && !hold.isSet()) {
 		return
 	}
-	if l.unsettled == nil {
-		l.unsettled = map[*delivery]uint16{}
-	}
-	l.unsettled[d] = kib
-	l.change(int32(kib))
+	hold.id, hold.isLarge = m.id, true
+	lc := cr.lock()
+	defer lc.unlock()
+	m.in.window.onward = true
+	m.in.window.large.set(m.id, flightSize(len(m.payload), !m.incomplete))
+	lc.updateFlight(m.in, false)
 }
 
-// remove stops counting the unsettled delivery d, if it counts.
-func (l *largeMessages) remove(d *delivery) {
-	if len(l.unsettled) > 0 {
-		l.change(-int32(l.unsettled[d]))
-		delete(l.unsettled, d)
+// noteStreamPart updates the size of a streamed message in its sender's flight, in steps, after n more
+// bytes. An endless stream must not count without a limit, so an incomplete one stops at
+// minStreamBacklog, which is all that the next router buffers while memory is short.
+func (cr *connReader) noteStreamPart(p *partialDelivery, n int, isLast bool) {
+	isNewStep := p.size/streamThreshold != (p.size-n)/streamThreshold && p.size < minStreamBacklog
+	if w := &p.in.window; w.sentOnward && (isNewStep || isLast) {
+		lc := cr.lock()
+		defer lc.unlock()
+		if _, isCounted := w.large.sizes[p.id]; isCounted {
+			w.large.set(p.id, flightSize(p.size, isLast))
+			lc.updateFlight(p.in, true) // many streams on a slow link may get no outcome for long
+		}
 	}
 }
 
@@ -117,15 +133,18 @@ func (cr *connReader) beginFlight(in *inLink) {
 	}
 }
 
-// holdBack takes the messages of paths out of their senders' flights if sign is 1, and puts them back
-// if it is -1.
-func (cr *connReader) holdBack(paths []path, sign int) {
+// holdBack takes the messages of paths out of their senders' flights, while they wait in the reader.
+func (cr *connReader) holdBack(paths []path) { cr.addHeldBack(paths, 1) }
+
+// passOn undoes holdBack.
+func (cr *connReader) passOn(paths []path) { cr.addHeldBack(paths, -1) }
+
+func (cr *connReader) addHeldBack(paths []path, sign int) {
 	for _, p := range paths {
-		if p.isOnward {
+		if p.inFlight > 0 {
 			lc := cr.lock()
 			p.in.window.onward = true
-			p.in.window.heldBack.messages += sign * p.messages
-			p.in.window.heldBack.bytes += sign * queuedSize(p.bytes)
+			p.in.window.heldBack += sign * p.inFlight
 			lc.updateFlight(p.in, false)
 			lc.unlock()
 		}
@@ -133,23 +152,27 @@ func (cr *connReader) holdBack(paths []path, sign int) {
 }
 
 // hasFullFlight reports whether the sender must wait before it adds n bytes to its flight, if other
-// clients add ahead bytes first. A client that is receiving is spared: its messages may be waiting
-// for its own outcomes, as requests wait for those of their replies. No connection may be locked.
+// clients add ahead bytes first. No connection may be locked.
 func (in *inLink) hasFullFlight(n, ahead int, now int64) bool {
 	lc := in.conn.lock()
 	defer lc.unlock()
-	isReceiving := lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
-	return in.countsFlight() && !isReceiving && in.window.flight.Pauses(&lc.r.budget, int64(n), int64(ahead))
+	return in.countsFlight() && !lc.isReceiving(now) && in.window.flight.Pauses(&lc.r.budget, int64(n), int64(ahead))
 }
 
 // movedAtStep is the precision of addressEntry.movedAt, in nanoseconds. All senders of an address
 // share that field, so they write it rarely.
 const movedAtStep = int64(100 * time.Millisecond)
 
+// noteMoved records that the address is taking messages. a may be nil.
+func (a *addressEntry) noteMoved(now int64) {
+	if a != nil && now-a.movedAt.Load() > movedAtStep {
+		a.movedAt.Store(now)
+	}
+}
+
 // noteStreamEnd counts a complete streamed message of size bytes towards its sender's window and
 // flight, as routeBuffered does for other messages.
 func (cr *connReader) noteStreamEnd(in *inLink, size int) {
-	in.window.lastStreamSize = size
 	if in.fromRouter || in.isRouted() || !in.window.sentOnward {
 		return
 	}

@@ -1,6 +1,9 @@
 package router
 
 import (
+	"slices"
+	"time"
+
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/slowconsumer"
 )
@@ -14,18 +17,48 @@ type path struct {
 	out   *outLink
 	bytes int
 
-	messages int  // how many complete messages the bytes are
+	inFlight int  // how much the bytes add to their sender's flight
 	isLocal  bool // the bytes count against this router's memory if out cannot send them
-	isOnward bool // the bytes will count as the sender's flight through other routers
 	// buffer is set if the bytes are to enlarge the buffer of an incomplete message. The message has
 	// no link yet, so out is the link whose backlog is expected to free the memory.
 	buffer *budget.Account
+	// queue is set instead of out if the bytes are for a queue, and have no broker link yet.
+	queue *queueEnd
+}
+
+// hasFullPath reports whether one of the paths is full, if other clients add ahead bytes first. No
+// connection may be locked.
+func hasFullPath(paths []path, ahead int, now int64) bool {
+	return slices.ContainsFunc(paths, func(p path) bool { return p.isFull(ahead, now) })
 }
 
 // isFull reports whether the path is moving, but has no space for its bytes if other clients add
 // ahead bytes first. No connection may be locked.
 func (p *path) isFull(ahead int, now int64) bool {
-	return (p.isOnward && p.in.hasFullFlight(p.bytes, ahead, now)) || (p.isLocal && p.hasFullBacklog(ahead, now))
+	if p.queue != nil {
+		return p.hasFullOutbox(ahead, now)
+	}
+	return (p.inFlight > 0 && p.in.hasFullFlight(p.inFlight, ahead, now)) || (p.isLocal && p.hasFullBacklog(ahead, now))
+}
+
+// hasFullOutbox is isFull for messages that their sender's outbox is to keep. An outbox is moving while
+// its queue takes messages from any sender at this router. An empty one takes the bytes in any case.
+func (p *path) hasFullOutbox(ahead int, now int64) bool {
+	lc, qe := p.in.conn.lock(), p.queue
+	defer lc.unlock()
+	isMoving := len(qe.links) > 0 && now-qe.links[0].entry.movedAt.Load() < queuePatience
+	return qe.kept.Len() > 0 && isMoving && !lc.isReceiving(now) && lc.r.budget.PausesOutbox(ahead+p.bytes)
+}
+
+// queuePatience is the time in nanoseconds after which a queue that takes no message has stopped. A full
+// queue takes none until it has drained a part of its size. The time is shorter than go-amqp's
+// WriteTimeout.
+const queuePatience = int64(20 * time.Second)
+
+// isReceiving reports whether the peer has got a message within the last few seconds. Such a client's
+// messages may be waiting for its own outcomes, as requests wait for those of their replies.
+func (lc *lockedConn) isReceiving(now int64) bool {
+	return lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
 }
 
 // hasFullBacklog is isFull for the memory of this router. An idle link takes the first client's
@@ -41,7 +74,7 @@ func (p *path) hasFullBacklog(ahead int, now int64) bool {
 	if account == nil {
 		account = lc.backlogOf(p.out)
 	}
-	isIdle := p.out.queue.n == 0 && (ahead == 0 || p.buffer != nil)
+	isIdle := !p.out.hasBacklog() && (ahead == 0 || p.buffer != nil)
 	if isIdle || lc.hasStopped(p.out, now) {
 		return false
 	}
@@ -74,6 +107,10 @@ func (lc *lockedConn) hasStopped(out *outLink, now int64) bool {
 	return s != nil && now-s.movedAt >= slowconsumer.AbandonAfter
 }
 
+// hasBacklog reports whether more waits on the link than one streamed message that lacks its next part.
+// The link's connection must be locked.
+func (out *outLink) hasBacklog() bool { return out.queue.n > int(oneIf(out.awaitedStream() != nil)) }
+
 // awaitedStream returns the streamed message whose next part the link needs before it can send
 // anything, or nil. The link's connection must be locked.
 func (out *outLink) awaitedStream() *stream {
@@ -86,11 +123,12 @@ func (out *outLink) awaitedStream() *stream {
 	return nil
 }
 
-// isAwaited reports whether the stream's link can send nothing until more of the stream arrives. No
-// connection may be locked.
+// isAwaited reports whether a backlog without space may be waiting for more of the stream. That is
+// assumed if the stream leads to another router. No connection may be locked.
 func (s *stream) isAwaited() bool {
-	defer s.out.conn.lock().unlock()
-	return s.out.awaitedStream() == s
+	lc := s.out.conn.lock()
+	defer lc.unlock()
+	return s.out.awaitedStream() == s && (lc.opts.Role.OfRouters() || (s.out.hasBacklog() && lc.backlogOf(s.out).Pauses(true, int(lc.r.budget.Share()))))
 }
 
 // noteBacklog records out as the link for which incomplete messages wait (awaitBuffer), if sending

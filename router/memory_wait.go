@@ -10,8 +10,8 @@ import (
 // Credit counts messages and cannot be revoked, so a client may send more bytes within its credit
 // than the router can hold. The client's reader then waits with the bytes that it has just read,
 // before they take memory, and TCP holds the rest back. It waits while the path of those bytes is
-// full (memory_path.go), unless a consumer needs the rest of one of the client's messages. Nothing
-// is remembered from one read to the next (RT F94a, F94b).
+// full (memory_path.go), unless other waiting messages need the rest of one of the client's messages
+// first (RT F94a, F94b).
 //
 // Other routers and brokers are never paused, because each of their connections serves many clients.
 
@@ -22,13 +22,7 @@ type memoryWait struct {
 	over    chan struct{}
 }
 
-// hasFullPath reports whether one of the paths is full, if other clients add ahead bytes first. No
-// connection may be locked.
-func (w *memoryWait) hasFullPath(ahead int, now int64) bool {
-	return slices.ContainsFunc(w.paths, func(p path) bool { return p.isFull(ahead, now) })
-}
-
-// isAwaited reports whether a link can send nothing until the reader continues. No connection may be
+// isAwaited reports whether a backlog cannot move until the reader continues. No connection may be
 // locked.
 func (w *memoryWait) isAwaited() bool { return slices.ContainsFunc(w.streams, (*stream).isAwaited) }
 
@@ -47,25 +41,68 @@ func (cr *connReader) deliver() {
 	cr.b.run()
 }
 
-// awaitMemory blocks a client's reader until there is space for the transfers in its batch.
+// awaitMemory blocks a client's reader until there is space for the transfers in its batch. Only the
+// work for connections with a full path waits, because the links of any transfer may end meanwhile.
 func (cr *connReader) awaitMemory() {
 	if !cr.mayWaitForMemory() {
 		return
 	}
-	var paths []path
+	b := cr.b
+	var waiting []path
+	var deferred []int
 	owned := 0
-	for _, i := range cr.b.pending {
-		transfers := cr.b.work[i].transfers
-		for j := range transfers {
-			paths = cr.addPath(paths, &transfers[j])
-			if transfers[j].owned {
-				owned += transfers[j].size()
-			}
+	for _, i := range b.pending {
+		paths, size := cr.pathsOf(b.work[i].transfers)
+		cr.holdBack(paths)
+		if !hasFullPath(paths, 0, b.now) {
+			cr.passOn(paths)
+			continue
+		}
+		waiting, deferred, owned = append(waiting, paths...), append(deferred, i), owned+size
+	}
+	if deferred == nil {
+		return
+	}
+	b.pending = slices.DeleteFunc(b.pending, func(i int) bool { return slices.Contains(deferred, i) })
+	b.run()
+	b.pending = append(b.pending, deferred...)
+	cr.awaitPaths(waiting, owned)
+	cr.passOn(waiting)
+}
+
+// pathsOf returns the paths of some transfers, and the size of those that are outside the read buffer.
+func (cr *connReader) pathsOf(transfers []outTransfer) (paths []path, owned int) {
+	for i := range transfers {
+		paths = cr.addPath(paths, &transfers[i])
+		if transfers[i].owned {
+			owned += transfers[i].size()
 		}
 	}
-	cr.holdBack(paths, 1)
+	return paths, owned
+}
+
+// awaitOutbox blocks a client's reader until there is space for those of some messages that their
+// sender's outbox is to keep. They have not been routed yet.
+func (cr *connReader) awaitOutbox(messages ...message) {
+	var paths []path
+	owned := 0
+	cr.lock()
+	for i := range messages {
+		m := &messages[i]
+		if m.owned {
+			owned += len(m.payload)
+		}
+		qe := m.queueEnd()
+		if qe == nil || qe.kept == nil {
+			continue
+		}
+		if last := len(paths) - 1; last < 0 || paths[last].queue != qe {
+			paths = append(paths, path{in: m.in, queue: qe})
+		}
+		paths[len(paths)-1].bytes += len(m.payload)
+	}
+	cr.unlock()
 	cr.awaitPaths(paths, owned)
-	cr.holdBack(paths, -1)
 }
 
 // addPath adds the transfer o to paths, if it is the client's message to a single consumer. A client
@@ -80,15 +117,16 @@ func (cr *connReader) addPath(paths []path, o *outTransfer) []path {
 	}
 	p := &paths[len(paths)-1]
 	p.bytes += o.size()
-	p.messages += int(oneIf(o.kind == transferWhole))
-	p.isOnward = p.isOnward || (o.kind != transferChunk && out.conn.opts.Role.OfRouters())
+	if o.kind != transferChunk && out.conn.opts.Role.OfRouters() {
+		p.inFlight += flightSize(o.size(), o.kind == transferWhole || o.last)
+	}
 	p.isLocal = p.isLocal || o.needsMemory()
 	return paths
 }
 
 // awaitBuffer blocks a client's reader until there is space to add n bytes to the buffer of the
 // sender's incomplete message, if a backlog is freeing memory. A sender that would add to a large
-// backlog waits as that backlog's senders do. Any other waits only for the last of the memory.
+// backlog waits as that backlog's senders do. Any other waits only above 15/16 of messageMemory.
 func (cr *connReader) awaitBuffer(in *inLink, n int) {
 	out := cr.r.memory.fullLink.Load()
 	if out == nil || out.conn == cr.Conn || !cr.mayWaitForMemory() {
@@ -109,7 +147,7 @@ func (cr *connReader) awaitBuffer(in *inLink, n int) {
 // that the reader holds outside its read buffer, and that are not charged yet.
 func (cr *connReader) awaitPaths(paths []path, owned int) {
 	w := memoryWait{paths: paths}
-	if !w.hasFullPath(0, cr.b.now) {
+	if !hasFullPath(paths, 0, cr.b.now) {
 		return
 	}
 	if w.streams = cr.arrivingStreams(); w.isAwaited() {
@@ -134,8 +172,16 @@ func (cr *connReader) awaitPaths(paths []path, owned int) {
 	cr.account.Charge(cr.partialBytes)
 }
 
-// arrivingStreams returns the copies of the client's streamed messages that are incomplete.
+// arrivingStreams returns the copies of the client's streamed messages whose end has not reached their
+// links. That end is either unread, or in the reader's batch.
 func (cr *connReader) arrivingStreams() (streams []*stream) {
+	for _, i := range cr.b.pending {
+		for _, o := range cr.b.work[i].transfers {
+			if o.stream != nil && (o.last || o.aborted) {
+				streams = append(streams, o.stream)
+			}
+		}
+	}
 	lc := cr.lock()
 	defer lc.unlock()
 	lc.eng.Sessions(func(s *amqp.Session) {
@@ -175,12 +221,12 @@ func (r *Router) wakeReaders(now int64) {
 	var still, woken []memoryWait
 	ahead := 0
 	for _, w := range list {
-		if w.hasFullPath(ahead, now) && !w.isAwaited() && !w.paths[0].in.conn.isEnding() {
+		if hasFullPath(w.paths, ahead, now) && !w.isAwaited() && !w.paths[0].in.conn.isEnding() {
 			still = append(still, w)
 			continue
 		}
 		for _, p := range w.paths {
-			ahead += p.bytes
+			ahead += max(p.bytes, p.inFlight)
 		}
 		woken = append(woken, w)
 	}

@@ -131,6 +131,7 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 		takeDelivery(k)
 		d = nil
 	}
+	bl.entry.noteMoved(s.work.now)
 	bl.routed++
 	bl.inBatch++
 	bl.out.load.Add(1)

@@ -276,6 +276,9 @@ func (cr *connReader) routePartial(p *partialDelivery, m *message) {
 	defer b.endTracking(m)
 	in.rights.limitPriority(m.payload)
 	cr.checkCC(m)
+	if cr.mayWaitForMemory() {
+		cr.awaitOutbox(*m)
+	}
 	if cr.tracing != nil {
 		cr.beginSpan(m)
 	}
@@ -362,6 +365,7 @@ func (cr *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Tra
 		return
 	}
 	in.sess.streams.noteLength(p.size)
+	cr.noteStreamPart(p, len(payload), !t.More)
 	if p.kept != nil {
 		cr.lock().keepFrame(p.kept, payload, !t.More)
 		cr.unlock()

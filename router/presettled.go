@@ -25,9 +25,9 @@ const trackedTag = 1 << 63
 // zero value holds none.
 type creditHold struct {
 	in      *inLink     // the link on which the message arrived
-	id      amqp.Serial // the message's delivery id on that link, if tracked is set
+	id      amqp.Serial // the message's delivery id on that link, if tracked or isLarge is set
 	tracked bool        // the previous router waits for the message's settlement
-	kib     uint16      // the message's part of its sender's largeMessages
+	isLarge bool        // the message is among its sender's largeMessages
 }
 
 // isSet reports whether h refers to a link.
@@ -43,8 +43,12 @@ func (b *batch) releaseHold(h creditHold) {
 	if h.tracked {
 		b.settleTracked(h.in, h.id)
 	}
-	if h.isSet() && !h.in.fromRouter {
-		h.in.window.large.change(-int32(h.kib))
+	switch {
+	case !h.isSet() || h.in.fromRouter:
+	case h.isLarge:
+		w := b.workFor(h.in.conn)
+		w.credits = append(w.credits, inCredit{in: h.in, n: 1, large: amqp.Some(h.id)})
+	default:
 		b.returnCredit(h.in, false)
 	}
 }

@@ -275,7 +275,7 @@ func (lc *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	}
 	if !d.isMulticast && !d.creditAdvanced {
 		d.creditAdvanced = true
-		in.window.large.remove(d)
+		in.window.large.remove(d.id)
 		in.advancedUnsettled.Add(1)
 		lc.returnCredit(in, 1)
 	}

@@ -20,10 +20,9 @@ type senderWindow struct {
 	tracked       bool // a presettled message has gone to a router that tracks it (sentTracked); guarded by the connection's lock
 	watched       bool // the timer of watchEnlargement is running; guarded by the connection's lock
 
-	flight budget.Flight // the messages in flight through other routers; guarded by the connection's lock
-	// heldBack counts what waits in the reader, and is not in flight yet. The connection's lock guards it.
-	heldBack struct{ messages, bytes int }
-	large    largeMessages
+	flight   budget.Flight // the messages in flight through other routers; guarded by the connection's lock
+	heldBack int           // the bytes of large and small messages that still wait in the reader; guarded by the connection's lock
+	large    largeMessages // guarded by the connection's lock
 
 	// size is the whole window in messages, published for the connections of the sender's broker
 	// links. It is 0 unless the path has been found to be long, or a large linkCapacity is
@@ -34,10 +33,9 @@ type senderWindow struct {
 	trackedSent atomic.Int32
 
 	// Owned by the reader.
-	sentOnward     bool // a message has gone to another router
-	sentTracked    bool // a presettled message has gone to a router that tracks it
-	bytesInRead    int32
-	lastStreamSize int // bytes of the latest streamed message
+	sentOnward  bool // a message has gone to another router
+	sentTracked bool // a presettled message has gone to a router that tracks it
+	bytesInRead int32
 }
 
 // noteCopyTo records that one of the link's messages leaves on a connection. Only the reader may
@@ -204,7 +202,7 @@ func (lc *lockedConn) endEnlargement(in *inLink) {
 	count := in.pending()
 	for d := in.first; d != nil; d = d.next {
 		d.creditAdvanced = true
-		in.window.large.remove(d)
+		in.window.large.remove(d.id)
 	}
 	in.advancedUnsettled.Add(int32(count))
 	in.window.Reset(&lc.r.windows)

@@ -34,3 +34,7 @@ func (a *Account) Pauses(isHeavy bool, n int) bool {
 	}
 	return all > level && !a.FitsPart(a.Used.Load()-reserve, n+int(reserve))
 }
+
+// PausesOutbox reports whether a client must not be read before n more bytes are kept for a queue that
+// is taking messages (QUEUE 9.3). The level lies two shares below the one at which [Account.Fits] can fail.
+func (b *Budget) PausesOutbox(n int) bool { return b.Used.Load()+int64(n) > b.Limit.Load()/16*11 }

@@ -73,6 +73,9 @@ func TestSendersArePausedBeforeTheirMessagesAreRefused(t *testing.T) {
 			backlog.Join("tenant")
 			backlog.Charge(own)
 			others.Charge(all - own)
+			if keeps := backlog.Fits(100) && backlog.MayOwnMore(); !keeps && !b.PausesOutbox(100) {
+				t.Fatalf("with %d of %d bytes, a sender continues although its outbox is full", own, all)
+			}
 			if !backlog.Admits(100+int(b.Share()), true) && !(backlog.Pauses(true, 100) && backlog.Pauses(false, 100)) {
 				t.Fatalf("with %d of %d bytes, a sender continues within one share of a refusal", own, all)
 			}
@@ -97,6 +100,7 @@ func TestFlightPressure(t *testing.T) {
 		{"above 11/16", 4401, 4400, 0, 0, paused},
 		{"a sixteenth of the mean", 300, 9300, 0, 0, none},
 		{"above a sixteenth of the mean", 301, 9299, 0, 0, paused},
+		{"1/2048 of the limit", 6, 12000, 0, 0, none},
 		{"a light sender, above 3/4", 300, 9301, 0, 0, pressure{pauses: true}},
 		{"only the sender moves", 10000, 0, time.Second, time.Minute, paused},
 		{"only its address moves", 10000, 0, 59 * time.Second, time.Second, paused},

@@ -1,6 +1,7 @@
 package distance
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 	"testing"
@@ -18,6 +19,7 @@ type burst struct {
 	// aside says how a client sends a tiny message to a fast consumer after each message: on another
 	// link, on the same anonymous link, or not at all.
 	aside      string
+	streamed   int  // if not 0, the size of every second message
 	ownSinks   bool // each client has a slow consumer of its own
 	presettled bool
 }
@@ -49,7 +51,7 @@ func TestEveryBurstWaitsAtEveryBottleneck(t *testing.T) {
 			"many clients":        {clients: 60, count: 4, size: 120_000},
 			"many light clients":  {clients: 250, count: 10, size: 10_000},
 			"many consumers":      {clients: 50, count: 16, size: 30_000, ownSinks: true},
-			"streamed":            {clients: 20, count: 2, size: 1_000_000},
+			"mixed sizes":         {clients: 40, count: 4, size: 60_000, streamed: 400_000},
 			"streamed presettled": {clients: 20, count: 2, size: 1_000_000, presettled: true},
 		} {
 			Simulated(t, where+"/"+name, func(t *Simulation) { b.run(startChain(t, at.line), at) })
@@ -106,10 +108,10 @@ func (b burst) attach(session *Session, address string) (send func()) {
 	}
 	return func() {
 		var sent []*Delivery
-		m := Text(LargeBody(b.size))
-		for range b.count {
+		messages := []*amqp.Message{Text(LargeBody(b.size)), Text(LargeBody(cmp.Or(b.streamed, b.size)))}
+		for i := range b.count {
 			s.Address = address
-			sent = append(sent, s.Send(m, options...))
+			sent = append(sent, s.Send(messages[i%2], options...))
 			if b.aside == "anonymous" {
 				time.Sleep(20 * time.Millisecond) // the router reads each message separately
 			}
@@ -128,4 +130,103 @@ func (b burst) attach(session *Session, address string) (send func()) {
 			}
 		}
 	}
+}
+
+func startSmallRouter(t *Simulation, sections ...string) *Router {
+	r := Standalone(t, sections...)
+	r.Settings = Attributes{"messageMemory": fmt.Sprint(smallMemory)}
+	Start(r)
+	return r
+}
+
+// RT F94a, QUEUE 9.3. The queue is full most of the time, so its broker revokes credit.
+func TestBurstWaitsForAFullQueue(t *testing.T) {
+	t.Parallel()
+	for name, options := range map[string][]SendOption{"unsettled": nil, "presettled": {Presettled}} {
+		Simulated(t, name, func(t *Simulation) {
+			const senders, count = 30, 12
+			t.DiskLatency = 30 * time.Millisecond
+			r := startSmallRouter(t, StoreSection(t), Section("queue", Attributes{"name": "images", "maxSize": "8M", "persistAll": true}))
+			sink := r.Connect(t).Receiver("images")
+			consumeSteadily(t, sink, 10, 100*time.Millisecond)
+			(&chain{Simulation: t}).sendAtOnce(r, Named, "images", senders, count, 120_000, options...)
+			expectArrivals(sink, senders*count)
+		})
+	}
+}
+
+// The upload's consumer has no backlog that waits for it, so the upload does not keep its client from being paused.
+func TestClientIsPausedDuringAnUnrelatedUpload(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		const count = 240
+		r := startSmallRouter(t)
+		r.Connect(t).Receiver("files").AcceptAll()
+		sink := r.Connect(t).Receiver("images")
+		consumeSteadily(t, sink, 1, 50*time.Millisecond)
+		client := r.Connect(t)
+		client.Conn.Patience = 10 * time.Minute
+		files, images := client.Sender(Named, "files"), client.Sender(Named, "images")
+		files.AwaitCredit()
+		upload, image := files.Prepare(Text(LargeBody(3_000_000))), Text(LargeBody(100_000))
+		for i := range count {
+			upload.SendUpTo(200_000 + i*10_000)
+			images.Send(image, Presettled)
+		}
+		upload.Finish()
+		expectArrivals(sink, count)
+	})
+}
+
+// The worker cannot be paused, and keeps the messages in flight above every level of RT F94b.
+func TestLightSenderIsNotPausedForOthersFlights(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+		sink := n.centre.Connect(t).Receiver("images")
+		n.centre.Connect(t).Receiver("orders").AcceptAll()
+		sink.Grant(200)
+		time.Sleep(3 * time.Second)
+		worker := n.site.Connect(t)
+		worker.Agent().Rows("router", "id")
+		timeToSend(worker.Sender(Named, "images"), 200, 100_000)
+		sink.Receive(200)
+		light, began := n.site.Connect(t).Sender(Named, "orders"), time.Now()
+		if light.Put(Text("m")); time.Since(began) > time.Second {
+			t.Errorf("the light sender has waited for %v", time.Since(began))
+		}
+	})
+}
+
+// The messages for the workers share reads with those that have to wait.
+func TestPauseStrandsNoMessageOfAnotherAddress(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		const clients, count = 30, 10
+		r := startSmallRouter(t)
+		slow, leaving, staying := r.Connect(t).Receiver("images"), r.Connect(t).Receiver("work"), r.Connect(t).Receiver("work")
+		leaving.AcceptAll()
+		staying.AcceptAll()
+		var all sync.WaitGroup
+		for range clients {
+			client := r.Connect(t)
+			client.Conn.Patience = 10 * time.Minute
+			images, work := client.Sender(Named, "images"), client.Sender(Named, "work")
+			all.Go(func() {
+				time.Sleep(time.Second)
+				for range count {
+					images.Send(Text(LargeBody(60_000)), Presettled)
+					SendPresettled(work, 3)
+				}
+			})
+		}
+		consumeSteadily(t, slow, 1, 150*time.Millisecond)
+		time.Sleep(5*time.Second + 25*time.Millisecond)
+		leaving.Detach()
+		all.Wait()
+		expectArrivals(slow, clients*count)
+		if got := received(leaving) + received(staying); got != clients*count*3 {
+			t.Errorf("the workers have got %d messages", got)
+		}
+	})
 }
