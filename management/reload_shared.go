@@ -132,7 +132,8 @@ func (a *Agent) suspendBrokersWithoutText(file *config.Config) {
 // It lists a problem while that text supersedes the router's.
 func (a *Agent) compareTexts(broker string, stored *config.SharedText) {
 	key, c := findingKey{outdatedText, "broker/" + broker}, a.currentConfig
-	if c.SharedConfiguration() == nil {
+	isInFile := slices.ContainsFunc(c.Of("broker"), func(e *config.Entity) bool { return e.Str("name") == broker })
+	if c.SharedConfiguration() == nil || !isInFile { // no shared section applies to a broker that a request has created
 		stored = nil
 	}
 	used, isFollower := c.SharedTextOf(broker), a.isFollower(broker)
@@ -152,7 +153,7 @@ func (a *Agent) compareTexts(broker string, stored *config.SharedText) {
 		f.broker = "" // a follower hides the findings that belong to its broker
 		severity, effect = problem.Warning, "can use neither text, so this member cannot serve as the cluster's leader"
 	case a.server.Cluster(broker) != nil:
-		effect = "can use neither text, so the clients of its templates wait until another member takes over as the cluster's leader"
+		effect = "can use neither text, so the clients of its templates wait until another member takes over as the cluster's leader. If none does, use qdcluster --transfer"
 	}
 	f.Problem = problem.SharedConfiguration.New(severity, "", "The store of broker %s has serial %d of the shared file, but router %s uses another text with serial %d. The broker %s",
 		broker, stored.Serial, a.routerID, c.Shared.Serial, effect).Advising("publish a shared file with a higher serial; if the log says why the router has refused the store's text, correct that and reload it")

@@ -83,8 +83,14 @@ func TestUnconfiguredLeaderHandsOver(t *testing.T) {
 			hub.Archive("prices.eu")
 			hub.PublishShared(2, clusterPrices, "queueTemplate { name: clash; prefix: x; routers: A, B, C }")
 			awaitProblem(unfit, problem.SharedConfiguration, "cannot serve as the cluster's leader")
-			chooseLeader(t, leader, unfit)
-			awaitHandover(t, c, unfit)
+			for range 3 { // a handover that has succeeded does not delay the next
+				began := time.Now()
+				chooseLeader(t, c.AwaitLeader(), unfit)
+				if awaitHandover(t, c, unfit); time.Since(began) > 30*time.Second {
+					t.Errorf("the handover has taken %v", time.Since(began))
+				}
+				time.Sleep(5 * time.Second)
+			}
 			hub.Publish("prices.eu", "served")
 			hub.ExpectArchived("prices.eu", "served")
 			expectTenKept(hub, "x.new")
