@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"qdrouter/internal/compare"
 	"qdrouter/internal/problem"
 )
 
@@ -35,36 +36,27 @@ func (d *diagnosis) explainPrivateConsumers() {
 	}
 }
 
-// A missing out autolink blocks senders, which routers report as no-consumer, so it needs only a hint. No router notices a missing in autolink.
-const (
-	noAutoLink      = "no router that answered has an autoLink with direction "
-	restoreAutoLink = "restore the router that has that autoLink, if any, or else add it"
-)
-
 // hintAtMissingAutoLink explains why senders find no consumer at an address that has one, and autolinks only from its broker.
+// A missing out autolink blocks senders, which routers report as no-consumer, so it needs only a hint.
 func (d *diagnosis) hintAtMissingAutoLink(r *reason) {
 	if r.code == codeNoConsumer && d.fromExternal && !d.toExternal && d.hasClient("in") && d.hasClient("out") {
-		r.hint = problem.Capitalize(noAutoLink) + "out, which would take the messages to the broker."
-		r.next = r.option.qdstat("--autolinks").advising("unless a service is meant to take the messages, " + restoreAutoLink)
+		r.hint = problem.Capitalize(compare.NoAutoLink("out")) + ", which would take the messages to the broker."
+		r.next = r.option.qdstat("--autolinks").advising("unless a service is meant to take the messages, " + compare.AutoLinkMissing.Remedy())
 	}
 }
 
 // explainMissingAutoLink finds a consumer of a waypoint whose messages go to a broker, while nothing brings them back. An absence
 // proves little, so any other explanation goes first.
 func (d *diagnosis) explainMissingAutoLink() {
-	if !d.toExternal || d.fromExternal || len(d.reasons)+len(d.queues)+len(d.topics) > 0 {
+	if !d.toExternal || len(d.reasons) > 0 {
 		return
 	}
-	waypoint, _, ok := d.waypointPhases()
-	links := slices.DeleteFunc(slices.Clone(d.links), func(l clientLink) bool { return l.phase != waypoint.egress })
-	if !ok || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
-		return
+	for _, f := range d.forComparison().MissingAutoLink() {
+		r := d.net.reasonOf(codeMismatch, f)
+		r.cause, r.next = d.net.networkFault(), r.option.qdstat("--autolinks").advising(f.Kind.Remedy())
+		if r.cause != "" || len(d.net.missing) > 0 { // --doctor reports that instead
+			r.severity = severityNormal
+		}
+		d.add(r)
 	}
-	l, fault, level := links[0], d.net.networkFault(), severityWarning
-	if fault != "" || len(d.net.missing) > 0 { // --doctor reports that instead
-		level = severityNormal
-	}
-	d.add(reason{code: codeMismatch, severity: level, cause: fault, router: l.router, option: l.option,
-		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: %sin", l.peer, d.address, noAutoLink),
-		next: l.option.qdstat("--autolinks").advising(restoreAutoLink)})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/internal/compare"
 	"qdrouter/internal/problem"
 )
 
@@ -124,37 +125,22 @@ func (l *findingList) close() {
 func (x *healthCheck) checkSections(reported map[string]bool) {
 	found := x.limitedList("address sections differ between routers", connectedRouter.qdmanage("query", "--type", "address"))
 	defer found.close()
-	compared, differ := false, false
-	defer func() { x.applies = compared && !differ }()
-	seen := map[string]bool{}
+	var sections []*compare.Sections
 	for _, s := range x.net.routers {
-		for _, name := range s.routing.written {
-			if seen[name] {
-				continue
-			}
-			seen[name] = true
-			if a := x.net.addresses[name]; a != nil && len(a.queues)+len(a.topics) > 0 {
-				continue // only older routers need a section for an embedded queue
-			}
-			want := s.routing.settings(name)
-			i := slices.IndexFunc(x.net.routers, func(o *routerState) bool { return o.routing.settings(name) != want })
-			compared, differ = len(x.net.routers) > 1, differ || i >= 0
-			if i < 0 || reported[name] {
-				continue
-			}
-			other := x.net.routers[i]
-			reported[name] = true
-			found.add(severityWarning, func() finding {
-				return finding{router: other.router, next: reason{code: codeMismatch, option: other.targetOption()}.nextStep(), text: fmt.Sprintf(
-					"Routers disagree about %s: it is %s at router %s but %s at router %s", name, want, s.router, other.routing.settings(name), other.router)}
-			})
+		sections = append(sections, s.routing.sections)
+	}
+	differences := compare.AddressSections(sections, func(name string) bool {
+		a := x.net.addresses[name]
+		return a != nil && len(a.queues)+len(a.topics) > 0
+	})
+	x.applies = differences.Compared && len(differences.Findings) == 0
+	for _, f := range differences.Findings {
+		if reported[f.Address] {
+			continue
 		}
+		reported[f.Address] = true
+		found.add(severityWarning, func() finding {
+			return finding{router: f.Router, text: f.Text, next: x.net.reasonOf(codeMismatch, f).nextStep()}
+		})
 	}
-}
-
-func (s addressSettings) String() string {
-	if s.ingress == "0" && s.egress == "0" {
-		return s.distribution
-	}
-	return fmt.Sprintf("a %s waypoint (phases %s and %s)", s.distribution, s.ingress, s.egress)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"qdrouter/internal/compare"
 	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
@@ -111,7 +112,7 @@ func (r reason) nextStep() step {
 	case codeForwardSource:
 		return show("--queues", "create the target, make space in it, or restore the path to it")
 	case codeForwardShards:
-		return show("--queues", "give each site's queues and topics their own names")
+		return show("--queues", compare.SharedName.Remedy())
 	case codeUndeliverable:
 		return show("--log", "create that queue or a subscription on the same broker, or make space in it")
 	case codeExpired:
@@ -133,7 +134,7 @@ func (r reason) nextStep() step {
 	case codeNoSubscription:
 		return show("--topics", "")
 	case codeMismatch:
-		return r.option.qdmanage("query", "--type", "address").advising("give every router the same address sections; an address in use changes once all its clients have left")
+		return r.option.qdmanage("query", "--type", "address").advising(compare.AddressDiffers.Remedy())
 	}
 	return step{}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/internal/compare"
 	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
@@ -200,7 +201,7 @@ func (n *snapshot) addRouter(answer *routerAnswer) {
 		}
 	}
 	s.older = !answer.addresses.has("blockedReason")
-	s.routing = newRoutingConfig(s.self.first(), answer.sections, answer.addresses)
+	s.routing = newRoutingConfig(s.router, s.self.first(), answer.sections, answer.addresses)
 	n.addRefusals(s)
 	n.addSaturated(s, answer.connections) // before the shorter text of blockedReason, which then counts as a duplicate
 	n.addEntries(s, answer.addresses)
@@ -227,7 +228,7 @@ func (n *snapshot) addRouter(answer *routerAnswer) {
 }
 
 // isForQueue reports whether a router created an address section or autolink for an embedded queue or topic.
-func isForQueue(entity row) bool { return strings.HasPrefix(entity.text("name"), "queue/") }
+func isForQueue(entity row) bool { return compare.IsForQueue(entity.text("name")) }
 
 func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 	for r := range addresses.all() {

@@ -1,10 +1,10 @@
 package report
 
 import (
-	"fmt"
 	"slices"
 
 	routing "qdrouter/address"
+	"qdrouter/internal/compare"
 )
 
 // forwards reports whether the queue moves its messages to another address, and so takes no consumers.
@@ -33,18 +33,14 @@ func (d *diagnosis) explainSharedName() {
 	if len(d.forwarders) == 0 {
 		return
 	}
-	shards := slices.DeleteFunc(slices.Clone(d.hosted()), func(h hostedRow) bool { return !h.live() })
-	isTopic := !slices.ContainsFunc(d.queues, func(q *queueState) bool { return !q.isSubscription() || q.text("name") == d.address })
-	effect := "a message that is forwarded to it is stored at only one of them"
-	if isTopic {
-		effect = "nothing is forwarded to it"
-	}
-	for _, a := range shards {
-		other := slices.IndexFunc(shards, func(b hostedRow) bool { return a.at != b.at })
-		if other >= 0 && (isTopic || a.at.edge) {
-			d.add(reason{code: codeForwardShards, severity: severityWarning, router: a.at.router, option: a.at.targetOption(),
-				text: fmt.Sprintf("Routers %s and %s both have %s, so %s", a.at.router, shards[other].at.router, d.address, effect)})
-			return
+	var hosts []compare.Host
+	for _, h := range d.hosted() {
+		if h.live() {
+			hosts = append(hosts, compare.Host{Router: h.at.router, IsEdge: h.at.edge})
 		}
+	}
+	isTopic := !slices.ContainsFunc(d.queues, func(q *queueState) bool { return !q.isSubscription() || q.text("name") == d.address })
+	if f, found := compare.ForwardTarget(d.address, isTopic, hosts); found {
+		d.add(d.net.reasonOf(codeForwardShards, f))
 	}
 }

@@ -32,7 +32,7 @@ func (d *diagnosis) explainTopic() {
 func (d *diagnosis) explainOlderRouters() {
 	for _, e := range d.entries {
 		cause := d.net.topicObstacle(e.at)
-		if cause == "" || !d.countsAsSubscriber(e) {
+		if cause == "" || !d.forComparison().HasClientReceiver(e.forComparison()) {
 			continue
 		}
 		i := slices.IndexFunc(d.links, func(l clientLink) bool {

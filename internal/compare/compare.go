@@ -1,0 +1,68 @@
+// Package compare finds the faults that no router can see alone: routers that disagree about an
+// address, copied stores, and members of a cluster that admit different clients (MG 18).
+//
+// qdstat and the web console query the routers in their own ways, and pass the answers to this
+// package, so that both reach the same conclusions in the same words.
+package compare
+
+import (
+	"fmt"
+
+	"qdrouter/internal/problem"
+	"qdrouter/management/client"
+)
+
+// A Finding is the result of a comparison. A critical one makes qdstat --doctor fail.
+type Finding struct {
+	Kind     Kind
+	Severity problem.Severity
+	Router   string // the router to inspect first
+	Address  string // the affected address, prefix or pattern; "" = none
+	Text     string // one sentence without a full stop
+}
+
+// A Kind names a class of findings. No kind of a router's problems has the same name.
+type Kind string
+
+// The kinds of findings.
+const (
+	AddressDiffers  Kind = "address-differs"
+	AutoLinkMissing Kind = "autolink-missing"
+	RouteBypassed   Kind = "link-route-bypassed"
+	SharedName      Kind = "forward-shards"
+	StoreCopied     Kind = "store-copied"
+	PolicyDiffers   Kind = "policy-differs"
+	UsersDiffer     Kind = "users-differ"
+)
+
+var remedies = map[Kind]string{
+	AddressDiffers:  "give every router the same address sections; an address in use changes once all its clients have left",
+	AutoLinkMissing: "restore the router that has that autoLink, if any, or else add it",
+	RouteBypassed:   "add that linkRoute, and let the client attach again",
+	SharedName:      "give each site's queues and topics their own names",
+	StoreCopied:     "stop the copy's clients, back it up with qdcluster --backup, and restore it with qdcluster store --restore",
+	PolicyDiffers:   "give every member the same policy and vhost sections",
+	UsersDiffer:     "give every member the same users file",
+}
+
+// Remedy returns advice without names, which is safe to paste beside a command.
+func (k Kind) Remedy() string { return remedies[k] }
+
+func (k Kind) finding(severity problem.Severity, router, address, format string, args ...any) Finding {
+	return Finding{k, severity, router, address, fmt.Sprintf(format, args...)}
+}
+
+// entitiesOf returns the rows of a table, which may be nil, as maps from attribute to value.
+func entitiesOf(t *client.Table) (entities []client.Map) {
+	if t == nil {
+		return nil
+	}
+	for values := range t.All() {
+		entity := make(client.Map, len(values))
+		for i, value := range values {
+			entity[i] = client.Entry{Key: t.Names[i], Value: value}
+		}
+		entities = append(entities, entity)
+	}
+	return entities
+}
