@@ -15,6 +15,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/config"
 	"qdrouter/internal/access"
+	"qdrouter/internal/compare"
 	"qdrouter/management/client"
 )
 
@@ -61,6 +62,7 @@ type observer struct {
 	mu          sync.Mutex
 	routers     map[string]*polledRouter
 	seen        routerMemory
+	departed    []string // the interior routers that the topology lists as unreachable
 	allowance   pollAllowance
 	inFlight    int  // routers that are being polled or probed
 	news        bool // an early poll has ended since last was published
@@ -265,6 +267,7 @@ func (o *observer) publish() {
 	there := maps.Clone(o.routers)
 	maps.DeleteFunc(there, func(_ string, r *polledRouter) bool { return r.unreachable })
 	n := buildSnapshot(o.self, there, o.seen.update(there, o.discovered(), now), now)
+	n.doubtDeparted(o.departed)
 	plain, err := json.Marshal(n)
 	if err != nil {
 		panic(err) // every field of the snapshot is encodable
@@ -331,17 +334,22 @@ func (o *observer) queryTopology(ctx context.Context, l *exclusiveConn) (map[str
 		if err != nil {
 			return err
 		}
+		var departed []string
 		for row := range nodes.All() {
-			if row[2] == nil && row[3] == nil {
-				continue // unreachable, but still listed for a minute (MG 7.14)
-			}
 			id, _ := row[0].(string)
+			if row[2] == nil && row[3] == nil {
+				departed = append(departed, id) // unreachable, but still listed for a minute (MG 7.14)
+				continue
+			}
 			list, _ := row[1].([]any)
 			near[id] = make([]string, len(list))
 			for i, one := range list {
 				near[id][i], _ = one.(string)
 			}
 		}
+		o.mu.Lock()
+		o.departed = departed
+		o.mu.Unlock()
 		return o.checkEdges(ctx, agent, time.Now().Add(pollPeriod/4))
 	})
 	if err != nil && uplink != "" {
@@ -442,15 +450,19 @@ func (o *observer) poll(ctx context.Context, r *polledRouter) error {
 	if err == nil && !r.unsupported["queue"] {
 		_, err = t.storage.query(ctx, r.agent, "problem", r.unsupported)
 	}
+	var settings routerSettings
+	if err == nil && !o.scope.Confined() { // the comparisons need the rights for a whole router
+		settings, err = querySettings(ctx, r, t, sampled)
+	}
 	if err != nil {
 		return err
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.changed = o.changed || r.polls < 2 || r.pollError != ""
-	r.pollError = ""
+	r.pollError, r.settings = "", settings
 	r.update(t, sampled)
-	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + t.storage.rows() + len(r.failed)
+	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + t.storage.rows() + len(r.failed) + settings.averageRows()
 	all := time.Duration(0)
 	for _, r := range o.routers {
 		all += r.pollCost()
@@ -484,18 +496,23 @@ type tables struct {
 // instead.
 var wantedColumns = map[string][]string{
 	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount",
-		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures", "sharedSerial", "sharedError"},
+		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures", "sharedSerial", "sharedError", "defaultDistribution"},
 	"connection": {"identity", "container", "host", "user", "role", "dir", "active", "sasl", "isEncrypted", "sslProto", "uptimeSeconds", "lastDlvSeconds", "properties",
 		"slowedBy", "tokenSecondsLeft", "roundTripMicroseconds", "sentBytesPerSecond", "receivedBytesPerSecond", "queueingDelayMicroseconds", "saturated"},
 	"router.link": {"identity", "linkType", "linkDir", "owningAddr", "connectionId", "capacity", "undeliveredCount", "unsettledCount", "deliveryCount",
 		"acceptedCount", "rejectedCount", "deliveriesStuck", "creditAvailable", "peer", "blockedReason"},
-	"router.address": {"key", "distribution", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",
+	"router.address": {"key", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",
 		"deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
 	"queue": {"name", "broker", "topic", "forwardTo", "problems",
 		"msgDepth", "byteDepth", "unsettled", "scheduledCount", "producerCount", "consumerCount", "flowStopped",
 		"msgTotalEnqueues", "msgTotalDequeues", "deadLettered", "oldestAgeSeconds", "replicaState", "durable", "generateQueueEvents", "undeliverable",
 		"deadLettersWaiting", "maxCount", "site"},
 	"subscription": {"identity", "topic", "queue", "clientId", "subscriptionName", "selector", "durable", "shared", "consumerCount", "msgDepth", "idleSeconds"},
+
+	"router.config.address":  compare.SectionAttributes,
+	"router.config.autoLink": compare.AutoLinkAttributes,
+	"policy":                 compare.PolicyAttributes,
+	"vhost":                  compare.VhostAttributes,
 }
 
 // usedColumns filter rows, by entity type, to those in use at the polled router. Without the filter every router would return all

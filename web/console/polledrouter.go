@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/address"
+	"qdrouter/internal/compare"
 	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
@@ -50,6 +51,9 @@ type polledRouter struct {
 	addresses   map[string]*addressAt // keyed by address name
 	failed      []failureRow
 	problems    []problem.Listed
+	settings    routerSettings // only a visit changes it, so a visit may read it without the lock
+	stores      []compare.Store
+	member      *compare.Member // nil unless the router is a member of a cluster
 	storage
 }
 
@@ -137,6 +141,7 @@ func (s *polledRouter) update(t *tables, now time.Time) {
 	s.updateLinks(t.links, byID)
 	s.updateProblems(t.storage)
 	s.updateStorage(t.queues, t.storage)
+	s.updateComparable(t.storage)
 	in := 0.0
 	for _, a := range s.addresses {
 		in += a.rateIn
@@ -231,6 +236,7 @@ func (s *polledRouter) updateAddresses(t *client.Table, clients map[string]*clie
 		}
 		a := s.addressEntry(name)
 		a.distribution = r.text("distribution")
+		s.addComparedEntry(a, key, r)
 		into := r.number("deliveriesIngress") + r.number("deliveriesFromContainer")
 		out := r.number("deliveriesEgress") + r.number("deliveriesToContainer")
 		rateOut, transit := s.rates.observe("out "+key, out), s.rates.observe("on "+key, r.number("deliveriesTransit"))
@@ -313,6 +319,10 @@ func (s *polledRouter) addLink(c *clientRow, l linkRow, r record) {
 		at.why = &blockedReason{Code: "unknown", Text: l.Why}
 	}
 	s.links = append(s.links, l)
+	if l.Address != "" {
+		at.hasBlockedLink = at.hasBlockedLink || isBlocking(r)
+		s.addComparedLink(at, c, &l, r)
+	}
 	if l.Direction == "in" {
 		c.RateIn += l.Rate
 	} else {
@@ -334,6 +344,12 @@ func (s *polledRouter) addLink(c *clientRow, l linkRow, r record) {
 			c.Rejected += rejected
 		}
 	}
+}
+
+// isBlocking reports whether a link to a mobile address has a blockedReason, other than that a queue has no consumer.
+func isBlocking(link record) bool {
+	reason, ok := link.value("blockedReason").(client.Map)
+	return ok && !(fromQueue(link.text("owningAddr")) && reason.Text("code") == "no-consumer")
 }
 
 // minRejected is how many messages a consumer must have rejected to count as a problem.

@@ -12,7 +12,7 @@ import (
 // maxProblemsOfKind limits the rows of one kind and severity that are sent to the page.
 const maxProblemsOfKind = 25
 
-// A problemRow is an entry of a router's list (MG 18), or a finding about a queue.
+// A problemRow is an entry of a router's list (MG 18), a finding about a queue, or the result of a comparison.
 type problemRow struct {
 	Kind     string `json:"kind"`
 	Severity string `json:"severity"`
@@ -48,22 +48,39 @@ func (n *network) addProblems(routers map[string]*polledRouter, lost map[string]
 			all = append(all, routers[id].problems...)
 		}
 	}
-	shown := map[[2]string]int{}
+	shown := shownProblems{}
 	for _, p := range problem.Merge(all) {
-		class := [2]string{string(p.Kind), p.Severity.String()}
-		switch {
-		case p.Kind == problem.RouterLost && lost[p.Subject] != nil:
-		case shown[class] == maxProblemsOfKind:
-			n.Problems[len(n.Problems)-1].LeftOut += max(p.Omitted, 1)
-		default:
-			shown[class]++
-			n.Problems = append(n.Problems, problemRowOf(&p, now))
+		if p.Kind != problem.RouterLost || lost[p.Subject] == nil {
+			shown.add(n, problemRowOf(&p, now), max(p.Omitted, 1))
 		}
 	}
 }
 
+// shownProblems holds the indexes of a view's problems, by kind and severity.
+type shownProblems map[[2]string][]int
+
+// add appends a row to the problems. Beyond maxProblemsOfKind, it only counts the problems that the
+// row stands for.
+func (s shownProblems) add(n *network, row problemRow, count int) {
+	class := [2]string{row.Kind, row.Severity}
+	if shown := s[class]; len(shown) == maxProblemsOfKind {
+		n.Problems[shown[len(shown)-1]].LeftOut += count
+		return
+	}
+	s[class], n.Problems = append(s[class], len(n.Problems)), append(n.Problems, row)
+}
+
+// severityOf returns a problem's listed severity. A problem on which qdstat --doctor fails is at
+// least a warning, because the page folds away anything less.
+func severityOf(p *problem.Listed) problem.Severity {
+	if p.Kind.Describe().Doctor.Apply(p.Severity) == problem.Critical {
+		return max(p.Severity, problem.Warning)
+	}
+	return p.Severity
+}
+
 func problemRowOf(p *problem.Listed, now time.Time) problemRow {
-	row := problemRow{Kind: string(p.Kind), Severity: p.Severity.String(), Text: p.Text, Remedy: p.Remedy, Subject: p.Subject, Router: p.Router,
+	row := problemRow{Kind: string(p.Kind), Severity: severityOf(p).String(), Text: p.Text, Remedy: p.Remedy, Subject: p.Subject, Router: p.Router,
 		Count: p.Count, Address: p.Address, Report: p.Kind.Describe().Report}
 	if at := cmp.Or(p.Last, p.Since); !at.IsZero() {
 		row.Age = max(1, int64(now.Sub(at).Seconds()))

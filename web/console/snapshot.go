@@ -62,6 +62,8 @@ func buildSnapshot(self string, routers map[string]*polledRouter, lost map[strin
 		hosted[name].complete(a)
 		n.Addresses = append(n.Addresses, a)
 	}
+	n.compareRouters(routers)
+	n.addDoubts(routers)
 	// Sort first, so that truncation keeps the clients that are slowed or hold unsettled messages.
 	slices.SortStableFunc(n.Clients, func(a, b *clientRow) int {
 		return cmp.Or(cmp.Compare(b.Stuck, a.Stuck), cmp.Compare(b.SlowedBy, a.SlowedBy), cmp.Compare(b.Unsettled, a.Unsettled))

@@ -1,5 +1,7 @@
 package console
 
+import "qdrouter/internal/compare"
+
 // The rows of a network snapshot. Rates are in messages per second.
 type (
 	routerRow struct {
@@ -97,6 +99,8 @@ type (
 		Total        int64          `json:"total"`
 		Why          *blockedReason `json:"why,omitempty"`
 		At           []*addressAt   `json:"at"`
+
+		Disagreement *problemRow `json:"disagreement,omitempty"` // the worst between routers about the address
 	}
 	addressAt struct {
 		Router    string  `json:"router"`
@@ -113,6 +117,9 @@ type (
 		queued          bool    // the address has a phase behind a waypoint
 		unsettled       int64
 		why             *blockedReason
+		hasBlockedLink  bool
+		entries         []compare.Entry
+		links           []compare.Link
 	}
 	queueRow struct {
 		Name         string `json:"name"`
@@ -247,6 +254,7 @@ type (
 		FailuresLeftOut int           `json:"failuresLeftOut,omitempty"`
 
 		Problems      []problemRow      `json:"problems,omitempty"`
+		Doubts        []string          `json:"doubts,omitempty"` // see addDoubts
 		Lost          []lostRow         `json:"lost,omitempty"`
 		Topics        []topicRow        `json:"topics,omitempty"`
 		Subscriptions []subscriptionRow `json:"subscriptions,omitempty"`

@@ -1,4 +1,4 @@
-// Shows the routers' lists of problems. The console adds only the routers that it cannot reach.
+// Shows the routers' lists of problems, the differences between routers, and the routers that the console cannot reach.
 
 import { html } from "htm/preact";
 import { olderProblems } from "./compat.js";
@@ -42,6 +42,9 @@ const isSerious = (problem) => problem.severity !== "info";
 /** @param {Problem} problem */
 const stateOf = ({ severity }) => ({ critical: "bad", warning: "busy" })[severity] ?? "note";
 
+/** @param {Problem} problem */
+const remedyOf = ({ remedy }) => remedy && sentence(remedy[0].toUpperCase() + remedy.slice(1));
+
 /** The number of warnings and critical problems. @param {{network: Network}} props */
 export function Badge({ network }) {
   const serious = problemsOf(network).filter(isSerious);
@@ -83,7 +86,7 @@ function Entry({ problem: p, network }) {
   const age = p.age && (p.count ? `${p.count > 1 ? `${count(p.count)} times, last ` : ""}${duration(p.age)} ago` : `for ${duration(p.age)}`);
   return html`<li class=${stateOf(p)}>
     <p class="what"><b>${headline}</b>${rest}</p>
-    ${p.remedy && html`<p>${sentence(p.remedy[0].toUpperCase() + p.remedy.slice(1))}</p>`}
+    ${p.remedy && html`<p>${remedyOf(p)}</p>`}
     <p class="about"><span class="status">${p.severity}</span> ${p.router && html`<span>router ${p.router}</span>`} ${age && html`<span>${age}</span>`}
       <a href=${hashOf(route)}>Show ${what}</a></p>
   </li>`;
@@ -102,12 +105,28 @@ function List({ problems, network }) {
       ${total(all) > all.length && html`<p class="quiet">Not shown: ${count(total(all) - all.length)}.</p>`}</details>`}</div>`);
 }
 
+/**
+ * Says why an empty list does not prove that the network is healthy, or returns "".
+ * @param {Network} network
+ */
+function reservationOf({ routers, doubts }) {
+  if (routers.some((r) => !r.version)) return "Asking the routers…";
+  if (doubts) return `${doubts.map(sentence).join(" ")} Run qdstat --doctor if this lasts.`;
+  return routers.some((r) => r.older) ? "The console cannot check the whole network." : "";
+}
+
+/**
+ * The verdict on an address about which routers disagree.
+ * @param {{problem: Problem}} props
+ */
+export const Disagreement = ({ problem: p }) => html`<${Verdict} state=${stateOf(p)}>${sentence(p.text)} ${remedyOf(p)}<//>`;
+
 /** @param {{network: Network, filter?: string}} props */
 export function ProblemList({ network, filter = "" }) {
   const all = problemsOf(network).filter((p) => `${p.text} ${p.router} ${p.kind}`.toLowerCase().includes(filter.toLowerCase()));
   const serious = all.filter(isSerious), notes = all.filter((p) => !isSerious(p));
   const older = network.routers.filter((r) => r.older).length;
-  const unsure = filter ? "No problem matches the filter." : network.routers.some((r) => !r.mode) && "Asking the routers…";
+  const unsure = filter ? "No problem matches the filter." : reservationOf(network);
   return html`<div class="problems">
     <h2>${serious.length ? plural(total(serious), "problem") : "Problems"}</h2>
     ${!serious.length && html`<${Verdict} state=${unsure ? "note" : "good"}>${unsure || "No problems found."}<//>`}

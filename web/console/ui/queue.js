@@ -7,6 +7,7 @@ import { count, duration, octets } from "./format.js";
 import { queueHealth, readyOf } from "./health.js";
 import { placeOf, plural, queueKey, queueRoute } from "./model.js";
 import { Chart, Facts, Table, Verdict } from "./parts.js";
+import { Disagreement } from "./problems.js";
 import { Publisher } from "./publish.js";
 import { manageQueue, QueueActions } from "./queue-actions.js";
 import { MAX_LINKS } from "./traffic.js";
@@ -55,10 +56,12 @@ export function QueuePage({ queue, store, at, go }) {
   const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
   const health = queueHealth(queue);
   const cluster = network.clusters?.find((c) => c.key === queue.cluster);
+  const disagreement = network.addresses.find((a) => a.name === (queue.topic ?? queue.name))?.disagreement;
   const view = at.view && Object.hasOwn(VIEWS, at.view) ? at.view : "clients";
   return html`<section class="queue">
     <div class="title"><h2><a class="quiet" href="#queues">Queues</a> / ${queue.name}</h2>
       <span class="quiet">${placeOf(queue)}${cluster && html`, in cluster <a href="#clusters">${cluster.name}</a>`}</span></div>
+    ${disagreement && html`<${Disagreement} problem=${disagreement} />`}
     ${health.state !== "good" && html`<${Verdict} state=${health.state}>${health.text}<//>`}
     <div class="split">
       <div>
@@ -73,7 +76,7 @@ export function QueuePage({ queue, store, at, go }) {
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
       </div>
       <aside>
-        ${health.state === "good" && html`<${Verdict} state="good">${health.text}<//>`}
+        ${health.state === "good" && !disagreement && html`<${Verdict} state="good">${health.text}<//>`}
         <${Facts} of=${statisticsOf(queue, settings)} />
         ${settings && html`<h3>Limits and settings</h3>
           <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />

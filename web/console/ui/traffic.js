@@ -4,6 +4,7 @@ import { html } from "htm/preact";
 import * as api from "./api.js";
 import { count, duration, rate } from "./format.js";
 import { Chart, Facts, Panel, Table, Verdict } from "./parts.js";
+import { Disagreement } from "./problems.js";
 import { TestMessage } from "./publish.js";
 import { useAnswer, useStore } from "./store.js";
 import { Topology } from "./topology.js";
@@ -66,7 +67,8 @@ function Address({ address, store, go }) {
     <${Panel} of=${address.name}>
       <p><button class="plain back" onclick=${() => go({ page: "addresses" })}>‹ Addresses</button></p>
       <h2>${address.name}</h2>
-      <${Verdict} state=${state}>${address.why?.text ?? (address.rateOut > 0 ? "Messages are being delivered." : "No messages are waiting.")}<//>
+      ${address.disagreement && html`<${Disagreement} problem=${address.disagreement} />`}
+      ${(address.why || !address.disagreement) && html`<${Verdict} state=${state}>${address.why?.text ?? (address.rateOut > 0 ? "Messages are being delivered." : "No messages are waiting.")}<//>`}
       ${address.why?.client && html`<p><button onclick=${() => go({ page: "clients", client: address.why.client })}>Show client</button></p>`}
       ${network.queues.some((q) => q.name === address.name) && html`<p><button onclick=${() => go({ page: "queues", queue: address.name })}>Show queue</button></p>`}
       <${Chart} history=${history.get("address " + address.name)} />

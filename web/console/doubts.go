@@ -1,0 +1,73 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+
+	"qdrouter/internal/problem"
+)
+
+// maxDoubtedAddresses is how many addresses are named in the doubts of one view.
+const maxDoubtedAddresses = 3
+
+// addDoubts adds a sentence for each state in which qdstat --doctor may fail although the console
+// has no problem to show. The page then does not say that all is well.
+func (n *network) addDoubts(routers map[string]*polledRouter) {
+	var multicast, other string // a router with each kind of default distribution
+	blocked, outdated := map[string]bool{}, map[string]problemRow{}
+	for _, id := range sortedKeys(routers) {
+		r := routers[id]
+		for name, at := range r.addresses {
+			if at.why != nil || at.hasBlockedLink {
+				blocked[name] = true
+			}
+		}
+		for _, p := range r.problems {
+			if p.Kind == problem.DistributionChanged && len(routers) > 1 {
+				outdated[p.Address] = problemRow{Kind: string(p.Kind), Severity: p.Severity.String(), Text: p.Text, Remedy: p.Remedy, Router: id}
+			}
+		}
+		switch s := r.settings.sections; {
+		case s == nil:
+		case s.DefaultDistribution() == "multicast":
+			multicast = id
+		default:
+			other = id
+		}
+	}
+	// A router lists a blocked address only after a while, and not if another router is the cause.
+	n.doubtAddresses(sortedKeys(blocked), "Messages for %s are blocked at the moment")
+
+	// In the next two cases routers may disagree about an address. The comparison can miss that,
+	// because a poll omits the addresses that a router does not use.
+	n.doubtAddresses(sortedKeys(outdated), "Routers may disagree about %s after a change of distribution")
+	for _, a := range n.Addresses {
+		if row, isOutdated := outdated[a.Name]; isOutdated && a.Disagreement == nil {
+			a.Disagreement = &row
+		}
+	}
+	if multicast != "" && other != "" {
+		n.Doubts = append(n.Doubts, fmt.Sprintf("The defaultDistribution is multicast at router %s, but not at router %s", multicast, other))
+	}
+}
+
+// doubtDeparted adds a doubt about the first router that is unreachable but not shown as lost,
+// because the observer has never seen it or a user has chosen to forget it.
+func (n *network) doubtDeparted(ids []string) {
+	for _, id := range ids {
+		if !slices.ContainsFunc(n.Lost, func(r lostRow) bool { return r.ID == id }) {
+			n.Doubts = append(n.Doubts, "Router "+id+" is unreachable")
+			return
+		}
+	}
+}
+
+// doubtAddresses adds a doubt about each of the first addresses, and one about the rest.
+func (n *network) doubtAddresses(names []string, format string) {
+	if rest := len(names) - maxDoubtedAddresses; rest > 1 {
+		names = append(slices.Clip(names[:maxDoubtedAddresses]), fmt.Sprint(rest, " more addresses"))
+	}
+	for _, name := range names {
+		n.Doubts = append(n.Doubts, fmt.Sprintf(format, name))
+	}
+}
