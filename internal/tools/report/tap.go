@@ -42,7 +42,7 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 		u := f.Next()
 		for _, l := range u.Lines {
 			if opts.JSON {
-				fmt.Fprintf(s.Out, "%s\n", client.AppendJSON(nil, tapObject(&l), client.OneLine))
+				fmt.Fprintf(s.Out, "%s\n", client.AppendJSON(nil, feed.Object(&l), client.OneLine))
 			} else {
 				fmt.Fprintln(s.Out, opts.tapText(&l, req.Bodies))
 			}
@@ -57,7 +57,7 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 			if g.Err != nil && isDisconnected(g.Err) {
 				return g.Err
 			}
-			fmt.Fprintln(req.Notes, escapeInvisible(gapText(g)))
+			fmt.Fprintln(req.Notes, escapeInvisible(g.String()))
 		}
 		if req.Count > 0 && printed == req.Count {
 			return nil
@@ -91,16 +91,6 @@ func openFeed(ctx context.Context, open Open, agent string, req TapRequest, opts
 	}
 	fmt.Fprintf(req.Notes, "Tapping %s at %d of %d routers. A line appears when its message is settled.\n", tapWord(req.Address), f.Tapped(), f.Tapped()+len(missing))
 	return f, nil
-}
-
-func gapText(g feed.Gap) string {
-	switch {
-	case g.Router == "":
-		return fmt.Sprintf("Skipped %d lines: %s.", g.Skipped, g.Reason)
-	case g.Skipped > 0:
-		return fmt.Sprintf("Router %s has skipped %d lines: %s.", g.Router, g.Skipped, g.Reason)
-	}
-	return fmt.Sprintf("Lines of router %s are missing: %s.", g.Router, g.Reason)
 }
 
 // tapWord returns a client's text as one word of a line: quoted if it could be mistaken for several,
@@ -138,7 +128,7 @@ func (o Options) tapText(l *tap.Line, withBody bool) string {
 	if len(consumers) == 0 {
 		consumers = append(consumers, "(none)")
 	}
-	text := fmt.Sprintf("%s  %-7s  %s  from=%s  to=%s  id=%s  correlation-id=%s  reply-to=%s  %s  %.1fms", l.Time.UTC().Format("15:04:05.000"), tapKind(l),
+	text := fmt.Sprintf("%s  %-7s  %s  from=%s  to=%s  id=%s  correlation-id=%s  reply-to=%s  %s  %.1fms", l.Time.UTC().Format("15:04:05.000"), feed.Kind(l),
 		tapWord(l.Address), sender, strings.Join(consumers, ","), tapWord(l.MessageID), tapWord(l.CorrelationID), tapWord(l.ReplyTo), tapWord(l.Outcome), l.Took.Seconds()*1000)
 	for _, field := range [][2]string{{"error", l.Error}, {"subject", l.Subject}} {
 		if field[1] != "" {
@@ -149,19 +139,6 @@ func (o Options) tapText(l *tap.Line, withBody bool) string {
 		text += "  body=" + tapWord(l.Body)
 	}
 	return text
-}
-
-// tapKind says in one word which step of a message's way a line describes.
-func tapKind(l *tap.Line) string {
-	switch {
-	case l.IsReply:
-		return "reply"
-	case l.ToQueue:
-		return "enqueue"
-	case l.FromQueue:
-		return "dequeue"
-	}
-	return "message"
 }
 
 // tapClient formats a client as USER:CONTAINER@ROUTER. The user is left out if it is anonymous, and
@@ -175,36 +152,4 @@ func (o Options) tapClient(c tap.Client) string {
 		text = c.User + ":" + text
 	}
 	return tapWord(text + "@" + c.Router)
-}
-
-// tapObject returns a line as the JSON object of --json, whose keys are a stable interface.
-func tapObject(l *tap.Line) client.Map {
-	orNull := func(text string) any {
-		if text == "" {
-			return nil
-		}
-		return text
-	}
-	object := func(c tap.Client) client.Map {
-		return client.Map{{Key: "router", Value: c.Router}, {Key: "container", Value: c.Container}, {Key: "user", Value: orNull(c.User)}, {Key: "host", Value: orNull(c.Host)}}
-	}
-	var sender any
-	if l.Sender != nil {
-		sender = object(*l.Sender)
-	}
-	consumers, via := []any{}, []any{}
-	for _, c := range l.Consumers {
-		consumers = append(consumers, object(c))
-	}
-	for _, id := range l.Onward {
-		via = append(via, id)
-	}
-	return client.Map{
-		{Key: "time", Value: l.Time.UTC().Format("2006-01-02T15:04:05.000Z")}, {Key: "kind", Value: tapKind(l)}, {Key: "address", Value: l.Address},
-		{Key: "sender", Value: sender}, {Key: "consumers", Value: consumers}, {Key: "via", Value: via},
-		{Key: "messageId", Value: orNull(l.MessageID)}, {Key: "correlationId", Value: orNull(l.CorrelationID)},
-		{Key: "replyTo", Value: orNull(l.ReplyTo)}, {Key: "subject", Value: orNull(l.Subject)},
-		{Key: "outcome", Value: l.Outcome}, {Key: "error", Value: orNull(l.Error)},
-		{Key: "tookMicroseconds", Value: l.Took.Microseconds()}, {Key: "body", Value: orNull(l.Body)},
-	}
 }
