@@ -80,3 +80,35 @@ queue { name: beta/orders; deadLetterAddress: beta/missing }
 	c.waitIn(".problems", "1 problem", "acme/missing")
 	c.waitFor("nothing of the operator or another tenant", `!/beta|note/.test(document.querySelector(".problems").textContent)`)
 }
+
+// MG 18.13: a multicast address that one router treats as balanced fails --doctor, and the console says the same.
+func TestConsoleShowsRoutersThatDisagree(t *testing.T) {
+	t.Parallel()
+	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{
+		"A": consoleListener, "B": "address { prefix: news; distribution: multicast }\n"}})
+	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.Nodes["A"].Proc.Port(t, "web")))
+	c.waitIn(".problems li", "Routers disagree about news", "multicast at router B but balanced at router A", "warning")
+
+	for _, id := range []string{"A", "B"} {
+		go acceptAll(t, attachReceiver(n, id, "reader", "news", 100))
+	}
+	go sendSteadily(t, attachSender(n, "A", "press", "news"), 20)
+	const finding = "Routers disagree about the distribution of news: it is multicast at router B but balanced at router A, so receivers can miss messages"
+	c.waitIn(".problems li", finding, "Give every router the same address sections", "critical")
+	c.waitIn(".problems", "1 problem")
+	if out, status := n.RunQdstat("A", "--doctor"); status == 0 || !strings.Contains(out, finding) {
+		t.Errorf("--doctor has status %d, and lacks the console's finding:\n%s", status, out)
+	}
+	c.waitFor("the link to the address", `(document.querySelector(".problems a[href*=addresses]").click(), true)`)
+	c.waitIn("aside .verdict.bad", finding)
+	c.waitFor("no good verdict", `!document.querySelector(".verdict.good")`)
+	c.checkTabs()
+
+	c.open("problems")
+	c.waitFor("a view with only a doubt", `(f => window.fetch = async (url, o) => {
+		const answer = await f(url, o);
+		if (!url.includes("network") || answer.status != 200) return answer;
+		return Response.json({...await answer.json(), problems: undefined, doubts: ["Router C is unreachable"]});
+	})(fetch)`)
+	c.waitIn(".problems .verdict.note", "Router C is unreachable. Run qdstat --doctor")
+}
