@@ -114,7 +114,7 @@ var rules = []rule{
 	{folder: "tracing", imports: []string{"router"}, modules: []string{"google.golang.org/protobuf"}},
 	{folder: "web", imports: []string{"address", "router", "transport", "internal/access"},
 		modules: []string{"github.com/prometheus/client_golang", "github.com/prometheus/client_model", "golang.org/x/sync"}},
-	{folder: "web/console", imports: []string{"internal/compare", "internal/bearer", "address", "amqp", "config", "management/client", "internal/access"}},
+	{folder: "web/console", imports: []string{"internal/compare", "internal/tap/feed", "internal/bearer", "address", "amqp", "config", "management/client", "internal/access"}},
 	{folder: "management/jsontext", pure: true},
 	{folder: "management", imports: []string{"address", "amqp", "broker", "broker/cluster", "broker/queue", "config", "internal/directory", "internal/queuelink", "router", "linkroute", "policy", "management/jsontext", "internal/access", "internal/forwardloop", "internal/relevance"}},
 	// The libraries of the tools.

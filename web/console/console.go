@@ -72,6 +72,7 @@ func New(o Options) *Console {
 	api.Handle("POST /api/manage", c.requireSession(c.manage))
 	api.Handle("POST /api/send", c.requireSession(c.send))
 	api.Handle("POST /api/receive", c.requireSession(c.receive))
+	api.Handle("POST /api/tap", c.requireSession(c.tap))
 	api.Handle("POST /api/forget", c.requireSession(c.forget))
 	api.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusNotFound, "unknown API endpoint: "+r.Method+" "+r.URL.Path)

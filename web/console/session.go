@@ -32,6 +32,8 @@ type session struct {
 	// Two connections, so that waiting for a message blocks no other request.
 	manage, messages exclusiveConn
 
+	taps tapSlots // their links are on the connection of manage
+
 	lastUsed time.Time // time of the last request; guarded by sessionTable.mu
 }
 
@@ -39,6 +41,7 @@ func (s *session) close() {
 	if s.leave != nil {
 		s.leave() // first, so that requests that wait for the observer return
 	}
+	s.taps.close() // before the connection, through which they delete the routers' taps
 	s.manage.close()
 	s.messages.close()
 }

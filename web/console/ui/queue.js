@@ -10,6 +10,8 @@ import { Chart, Facts, Table, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
 import { Publisher } from "./publish.js";
 import { manageQueue, QueueActions } from "./queue-actions.js";
+import { TapCard } from "./tap.js";
+import { useTap } from "./tap-stream.js";
 import { MAX_LINKS } from "./traffic.js";
 import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
 
@@ -45,7 +47,7 @@ import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
  *   credit: number, unsettled: number, count: number, why?: string}} Link
  */
 
-const VIEWS = { clients: "Clients", messages: "Messages", publish: "Publish" };
+const VIEWS = { clients: "Clients", messages: "Messages", publish: "Publish", tap: "Tap" };
 
 /** @param {PageProps & {queue: Queue}} props */
 export function QueuePage({ queue, store, at, go }) {
@@ -56,7 +58,9 @@ export function QueuePage({ queue, store, at, go }) {
   const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
   const health = queueHealth(queue);
   const cluster = network.clusters?.find((c) => c.key === queue.cluster);
-  const disagreement = network.addresses.find((a) => a.name === (queue.topic ?? queue.name))?.disagreement;
+  const address = queue.topic ?? queue.name;
+  const tap = useTap(address); // held here, so that the tap continues in the other views
+  const disagreement = network.addresses.find((a) => a.name === address)?.disagreement;
   const view = at.view && Object.hasOwn(VIEWS, at.view) ? at.view : "clients";
   return html`<section class="queue">
     <div class="title"><h2><a class="quiet" href="#queues">Queues</a> / ${queue.name}</h2>
@@ -73,6 +77,7 @@ export function QueuePage({ queue, store, at, go }) {
           html`<button aria-pressed=${name === view} onclick=${() => go({ ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
         ${view === "clients" && html`<${Clients} queue=${queue} network=${network} go=${go} />`}
         ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} />` : html`<p class="quiet">A user with read-only management access cannot browse messages.</p>`)}
+        ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
       </div>
       <aside>

@@ -5,6 +5,8 @@ import * as api from "./api.js";
 import { count, duration } from "./format.js";
 import { placeOf, plural, queueRoute } from "./model.js";
 import { Facts, Panel, Table, Verdict } from "./parts.js";
+import { TapCard } from "./tap.js";
+import { useTap } from "./tap-stream.js";
 import { Action, numberColumn, Status, textColumn } from "./widgets.js";
 
 /** @import { Go, Health, PageProps, Subscription } from "./model.js" */
@@ -45,13 +47,16 @@ const DETAIL_COLUMNS = [
 ];
 
 /** @param {PageProps} props */
-export function Subscriptions({ store: { network, session }, at, go }) {
+export function Subscriptions({ store, at, go }) {
+  const { network, session } = store;
+  const tap = useTap(at.topic);
   const rows = (network.subscriptions ?? []).filter((s) => at.topic == null || s.topic === at.topic);
   const chosen = rows.find((s) => s.router === at.router && s.identity === at.subscription);
   return html`<section class=${chosen ? "split detail" : ""}><div><h2>${at.topic != null && html`<a class="quiet" href="#topics">Topics</a> / ${at.topic} / `}Subscriptions</h2>
     <${Table} rows=${rows} columns=${chosen && !at.filter ? COLUMNS : [...COLUMNS, ...DETAIL_COLUMNS]} filter=${at.filter} rowKey=${keyOf} chosen=${chosen && keyOf(chosen)}
       sort=${{ name: "Topic" }} empty=${at.topic == null ? "No topic has a subscription." : "The topic has no subscriptions."}
-      choose=${(/** @type {Subscription} */ s) => go({ ...at, router: s.router, subscription: s === chosen ? undefined : s.identity })} /></div>
+      choose=${(/** @type {Subscription} */ s) => go({ ...at, router: s.router, subscription: s === chosen ? undefined : s.identity })} />
+    ${at.topic != null && html`<${TapCard} tap=${tap} address=${at.topic} store=${store} />`}</div>
     ${chosen && html`<${Panel} of=${keyOf(chosen)}><${Details} key=${keyOf(chosen)} subscription=${chosen} mayChange=${session.mayChange} go=${go} /><//>`}
   </section>`;
 }

@@ -7,6 +7,8 @@ import { Chart, Facts, Panel, Table, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
 import { TestMessage } from "./publish.js";
 import { useAnswer, useStore } from "./store.js";
+import { TapCard } from "./tap.js";
+import { useTap } from "./tap-stream.js";
 import { Topology } from "./topology.js";
 import { Action } from "./widgets.js";
 
@@ -18,9 +20,11 @@ const amount = (name, title, value, help) => ({ name, title, value, show: (row) 
 export function Addresses({ store, at, go }) {
   const { network } = store;
   const address = network.addresses.find((a) => a.name === at.address);
-  if (at.address && address) return html`<${Address} key=${address.name} address=${address} store=${store} go=${go} />`;
+  const tap = useTap(at.address); // held here, so that the tap continues while the address has no clients
+  if (at.address && address) return html`<${Address} key=${address.name} address=${address} tap=${tap} store=${store} go=${go} />`;
   return html`<section><h2>Addresses</h2>
-    ${at.address && html`<${Verdict} state="busy">Address ${at.address} has no senders or receivers.<//>`}
+    ${at.address && html`<${Verdict} state="busy">Address ${at.address} has no senders or receivers.<//>
+      <${TapCard} tap=${tap} address=${at.address} store=${store} />`}
     <${Table} rows=${network.addresses} filter=${at.filter} rowKey=${(a) => a.name} sort=${{ name: "in", down: true }} choose=${(a) => go({ page: "addresses", address: a.name })}
       empty="No addresses are in use." columns=${[
         { name: "name", title: "Address", value: (a) => a.name },
@@ -59,10 +63,10 @@ function pathOf(address, network) {
   return on;
 }
 
-function Address({ address, store, go }) {
+function Address({ address, tap, store, go }) {
   const { network, history } = store;
   const state = !address.why || address.why.code === "none" ? "good" : "busy";
-  return html`<section class="split">
+  return html`<section class="split address">
     <${Topology} network=${network} path=${pathOf(address, network)} select=${(s) => go({ page: "network", router: s.router })} />
     <${Panel} of=${address.name}>
       <p><button class="plain back" onclick=${() => go({ page: "addresses" })}>‹ Addresses</button></p>
@@ -87,6 +91,7 @@ function Address({ address, store, go }) {
       ]} />
       <${TestMessage} address=${address.name} router=${network.self} />
     <//>
+    <${TapCard} tap=${tap} address=${address.name} store=${store} />
   </section>`;
 }
 

@@ -1,0 +1,107 @@
+// Runs a tap, whose updates arrive in the response to one request (tap.go).
+
+import { useEffect, useRef, useState } from "preact/hooks";
+import { messageOf } from "./widgets.js";
+
+/** How many of the latest lines the page keeps. */
+export const MAX_LINES = 300;
+const MAX_GAPS = 5;
+
+/**
+ * @typedef {{router: string, container: string, user: string | null, host: string | null}} Peer
+ * @typedef {{time: string, kind: string, address: string, sender: Peer | null, consumers: Peer[], via: string[], messageId: string | null,
+ *   correlationId: string | null, replyTo: string | null, subject: string | null, outcome: string, error: string | null,
+ *   tookMicroseconds: number, body: string | null}} Line as in qdstat --tap --json
+ * @typedef {{replies: boolean, bodies: boolean, outcomes: string[]}} Options
+ * @typedef {{tapped: number, untapped: {router: string, reason: string}[]}} Start the first object of the response
+ * @typedef {{lines: Line[], skipped: number, gaps: string[]}} Update each later object
+ */
+
+/**
+ * @typedef {object} Progress
+ * @property {string} [address] the address that is or was tapped
+ * @property {boolean} running
+ * @property {Start} [routers]
+ * @property {Line[]} lines the newest first
+ * @property {number} received the number of lines so far, including those that are no longer kept
+ * @property {number} skipped
+ * @property {string[]} gaps
+ * @property {string} [error]
+ */
+
+/** @typedef {Progress & {options: Options, setOptions: (options: Options) => void, start: () => void, stop: () => void}} Tap */
+
+/** @type {Progress} */
+const UNUSED = { running: false, lines: [], received: 0, skipped: 0, gaps: [] };
+
+/**
+ * Starts a tap, and passes on each object of the response until the router ends the tap.
+ * @param {Options & {address: string}} request
+ * @param {AbortSignal} signal
+ * @param {(object: Start | Update) => void} receive
+ */
+async function follow(request, signal, receive) {
+  /** @returns {never} */
+  const disconnected = () => {
+    throw new Error("The connection to the router has ended.");
+  };
+  const response = await fetch("api/tap", { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(request), signal }).catch(disconnected);
+  if (!response.ok || !response.body) throw new Error((await response.json().catch(() => null))?.error ?? response.statusText);
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  for (let rest = ""; ;) {
+    const { done, value } = await reader.read().catch(disconnected);
+    if (done || signal.aborted) return;
+    const texts = (rest + value).split("\n");
+    rest = texts.pop() ?? "";
+    for (const text of texts) receive(JSON.parse(text));
+  }
+}
+
+/**
+ * @param {Progress} progress
+ * @param {Start | Update} object
+ * @returns {Progress}
+ */
+function advance(progress, object) {
+  if ("tapped" in object) return { ...progress, routers: object };
+  return {
+    ...progress,
+    lines: [...progress.lines].reverse().concat(object.lines).slice(-MAX_LINES).reverse(),
+    received: progress.received + object.lines.length,
+    skipped: progress.skipped + object.skipped,
+    gaps: [...new Set([...progress.gaps, ...object.gaps])].slice(-MAX_GAPS),
+  };
+}
+
+/**
+ * Holds the tap of a page. The tap ends when the page is left, or shows another address.
+ * @param {string | undefined} address
+ * @returns {Tap}
+ */
+export function useTap(address) {
+  const [options, setOptions] = useState(/** @type {Options} */ ({ replies: false, bodies: false, outcomes: [] }));
+  const [progress, setProgress] = useState(UNUSED);
+  const request = useRef(/** @type {AbortController | null} */ (null));
+  function stop() {
+    request.current?.abort();
+    setProgress((last) => ({ ...last, running: false }));
+  }
+  function start() {
+    if (address == null) return;
+    request.current?.abort();
+    const { signal } = (request.current = new AbortController());
+    /** @param {string} error */
+    const fail = (error) => signal.aborted || setProgress((last) => ({ ...last, running: false, error }));
+    setProgress({ ...UNUSED, address, running: true });
+    follow({ address, ...options }, signal, (object) => setProgress((last) => advance(last, object)))
+      .then(() => fail("The router has ended the tap."), (error) => fail(messageOf(error)));
+  }
+  useEffect(() => {
+    addEventListener("pagehide", stop); // a browser may keep a page that was left, with its requests
+    return () => {
+      removeEventListener("pagehide", stop);
+      stop();
+    };
+  }, [address]);
+  return { ...(progress.address === address ? progress : UNUSED), options, setOptions, start, stop };
+}
