@@ -7,8 +7,11 @@ import { count, duration, octets } from "./format.js";
 import { queueHealth, readyOf } from "./health.js";
 import { placeOf, plural, queueKey, queueRoute } from "./model.js";
 import { Chart, Facts, Table, Verdict } from "./parts.js";
+import { Disagreement } from "./problems.js";
 import { Publisher } from "./publish.js";
 import { manageQueue, QueueActions } from "./queue-actions.js";
+import { TapCard } from "./tap.js";
+import { useTap } from "./tap-stream.js";
 import { MAX_LINKS } from "./traffic.js";
 import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
 
@@ -44,7 +47,7 @@ import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
  *   credit: number, unsettled: number, count: number, why?: string}} Link
  */
 
-const VIEWS = { clients: "Clients", messages: "Messages", publish: "Publish" };
+const VIEWS = { clients: "Clients", messages: "Messages", publish: "Publish", tap: "Tap" };
 
 /** @param {PageProps & {queue: Queue}} props */
 export function QueuePage({ queue, store, at, go }) {
@@ -55,10 +58,14 @@ export function QueuePage({ queue, store, at, go }) {
   const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
   const health = queueHealth(queue);
   const cluster = network.clusters?.find((c) => c.key === queue.cluster);
+  const address = queue.topic ?? queue.name;
+  const tap = useTap(address); // held here, so that the tap continues in the other views
+  const disagreement = network.addresses.find((a) => a.name === address)?.disagreement;
   const view = at.view && Object.hasOwn(VIEWS, at.view) ? at.view : "clients";
   return html`<section class="queue">
     <div class="title"><h2><a class="quiet" href="#queues">Queues</a> / ${queue.name}</h2>
       <span class="quiet">${placeOf(queue)}${cluster && html`, in cluster <a href="#clusters">${cluster.name}</a>`}</span></div>
+    ${disagreement && html`<${Disagreement} problem=${disagreement} />`}
     ${health.state !== "good" && html`<${Verdict} state=${health.state}>${health.text}<//>`}
     <div class="split">
       <div>
@@ -70,10 +77,11 @@ export function QueuePage({ queue, store, at, go }) {
           html`<button aria-pressed=${name === view} onclick=${() => go({ ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
         ${view === "clients" && html`<${Clients} queue=${queue} network=${network} go=${go} />`}
         ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} />` : html`<p class="quiet">A user with read-only management access cannot browse messages.</p>`)}
+        ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
       </div>
       <aside>
-        ${health.state === "good" && html`<${Verdict} state="good">${health.text}<//>`}
+        ${health.state === "good" && !disagreement && html`<${Verdict} state="good">${health.text}<//>`}
         <${Facts} of=${statisticsOf(queue, settings)} />
         ${settings && html`<h3>Limits and settings</h3>
           <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />
