@@ -45,7 +45,9 @@ func (c *Conn) requester(m *message) *access.Requester {
 	p := c.remote.Load()
 	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.opts.User, Host: c.opts.Host, Container: p.container, Directed: c.isDirected(m)}
 	q.QuotaUser, q.Restricted = c.quotaUser(), !c.principal().UsesAll()
+	q.IsTenant = p.tenant != ""
 	if c.opts.Role.OfRouters() {
+		q.IsTenant = q.IsTenant || access.Withheld(m.notes.Withheld)&access.OtherSpaces != 0
 		q.Forwarded = true
 		q.User = string(m.notes.Requester)
 		q.Withhold(access.Withheld(m.notes.Withheld))
@@ -70,6 +72,9 @@ func (c *Conn) signRequest(notes *annotation.Section) {
 	notes.Withheld |= uint8(may.Withheld())
 	if !c.principal().UsesAll() {
 		notes.Withheld |= uint8(access.SomeAddresses)
+	}
+	if p.tenant != "" {
+		notes.Withheld |= uint8(access.OtherSpaces)
 	}
 }
 

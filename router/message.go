@@ -27,17 +27,18 @@ type message struct {
 	delayed    bool // the message asks for delayed delivery, and so needs a broker
 	// held means that the message is not routed now, but buffered by the router until its queue can
 	// take it.
-	held        bool
-	rationed    bool // the sender has less credit than its queue offers, so credit must be returned here
-	viaExchange bool // the message went through an exchange, so the router accepts it (RT X5)
-	state       amqp.Raw
-	payload     []byte
-	startedAt   int64     // arrival of the first frame, on the router's clock; 0 = now
-	span        *Span     // the tracing span; nil if the message is not traced
-	tag         []byte    // the delivery tag to forward, on a routed link or a path to a queue
-	refusal     amqp.Raw  // if set, the outcome of a message that is refused without being routed
-	ccRefusal   amqp.Raw  // becomes the refusal if a broker might obey its annotation x-cc
-	d           *delivery // the unsettled delivery; nil if the message is presettled
+	held          bool
+	rationed      bool // the sender has less credit than its queue offers, so credit must be returned here
+	wasPresettled bool // the sender has settled the message, but it travels unsettled to its queue
+	viaExchange   bool // the message went through an exchange, so the router accepts it (RT X5)
+	state         amqp.Raw
+	payload       []byte
+	startedAt     int64     // arrival of the first frame, on the router's clock; 0 = now
+	span          *Span     // the tracing span; nil if the message is not traced
+	tag           []byte    // the delivery tag to forward, on a routed link or a path to a queue
+	refusal       amqp.Raw  // if set, the outcome of a message that is refused without being routed
+	ccRefusal     amqp.Raw  // becomes the refusal if a broker might obey its annotation x-cc
+	d             *delivery // the unsettled delivery; nil if the message is presettled
 	// kept is the buffer that retains a copy of the message until its queue has settled it, or nil.
 	kept *outbox.Buffer
 	to   *addressEntry // the destination's entry in the address table; nil = unknown address

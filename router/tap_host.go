@@ -2,10 +2,13 @@ package router
 
 import (
 	"cmp"
+	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/bearer"
 	"qdrouter/internal/tap"
+	"qdrouter/router/internal/gate"
 )
 
 // A tap sees a message where a client sends it and where a client receives it, through the span that
@@ -23,7 +26,16 @@ func (r *Router) WatchRights(connection uint64) func(name string) bool {
 	if c == nil {
 		return func(string) bool { return false }
 	}
-	return c.principal().MayWatch
+	who := c.principal()
+	return func(name string) bool { return who.MayWatch(name) && !r.hidesDetour(who, name) }
+}
+
+// hidesDetour reports whether an address has a waypoint or a fallback whose messages policy keeps from
+// a peer. A tap does not tell the phases of an address apart.
+func (r *Router) hidesDetour(who gate.Principal, name string) bool {
+	cfg := r.configFor(name)
+	waypoint, fallback := who.MayWatchDetours()
+	return cfg != nil && ((cfg.IngressPhase != cfg.EgressPhase && !waypoint) || (cfg.Fallback && !fallback))
 }
 
 // A tapLine is the line that a tap gets when a span ends.
@@ -36,7 +48,7 @@ type tapLine struct {
 // The reader holds a reference to the span, and must unref it.
 func (cr *connReader) tapMessage(m *message, legs []leg) {
 	name := cr.tappedName(m, legs)
-	if name == "" {
+	if name == "" || strings.HasSuffix(name, bearer.Node) { // a message to that node carries a token
 		return
 	}
 	var lines []tapLine
@@ -64,8 +76,8 @@ func (cr *connReader) tapMessage(m *message, legs []leg) {
 	}
 	m.span.mu.Lock()
 	defer m.span.mu.Unlock()
-	m.span.tapLines, m.span.isPresettled = lines, m.d == nil
-	m.span.isDropped = m.span.isDropped || (len(legs) == 0 && !m.held)
+	m.span.tapLines, m.span.isPresettled = lines, m.d == nil || m.wasPresettled
+	m.span.isDropped = m.span.isDropped || (len(legs) == 0 && !m.held && !lines[0].line.InTransaction)
 }
 
 // tappedName returns the full name of the message's address, or "" if neither its sender nor one of
@@ -126,9 +138,11 @@ func (m *message) writtenAddress() string {
 // describeClients sets the line's sender and consumers, and returns the address space of one of
 // those clients, in which the message's reply address lies.
 func (cr *connReader) describeClients(l *tap.Line, m *message, legs []leg) (tenant address.Space) {
-	isRouted := m.in.isRouted() || m.routed != nil // a link route usually leads to a broker
-	l.FromQueue = (m.via != nil && m.via.feedsClient) || (isRouted && cr.opts.Role != RoleNormal)
+	isRouted := m.in.isRouted() || m.routed != nil                        // a link route usually leads to a broker
+	isFromBroker := cr.opts.Role == RoleRouteContainer && m.in.hasOwner() // on a link that the router has attached
+	l.FromQueue = (m.via != nil && m.via.feedsClient) || isFromBroker || (isRouted && cr.opts.Role != RoleNormal)
 	l.ToQueue = (m.held || m.via != nil || isRouted) && !l.FromQueue
+	l.InTransaction = isTransactional(m.state)
 	l.Copies = len(legs)
 	if cr.servesClients() {
 		l.Sender, tenant = new(cr.tapClient()), cr.remote.Load().tenant

@@ -51,6 +51,8 @@ const (
 
 	// SomeAddresses says that the requester's sources or targets are restricted.
 	SomeAddresses
+	// OtherSpaces says that the requester is a tenant, and so receives only in its own address space.
+	OtherSpaces
 )
 
 // Withheld returns which of CloseConnections and RouteLinks p lacks. A client may lack these
@@ -107,6 +109,8 @@ type Requester struct {
 	// reported.
 	Forwarded bool
 
+	// IsTenant is set if the client is a tenant, also of another router.
+	IsTenant bool
 	// Directed is set if the client has chosen this router, whose agent then leaves other routers'
 	// queues alone.
 	Directed bool

@@ -30,12 +30,13 @@ type Line struct {
 	Address string        `json:"address"`
 	IsReply bool          `json:"isReply,omitempty"`
 
-	Sender    *Client  `json:"sender,omitempty"`    // nil if the sender is not at this router
-	Consumers []Client `json:"consumers,omitempty"` // at most [MaxConsumers]
-	Onward    []string `json:"onward,omitempty"`    // the routers that got a copy; at most [MaxConsumers]
-	Copies    int      `json:"copies"`
-	ToQueue   bool     `json:"toQueue,omitempty"`   // the message goes to a queue or topic
-	FromQueue bool     `json:"fromQueue,omitempty"` // the message comes from a queue or subscription
+	Sender        *Client  `json:"sender,omitempty"`    // nil if the sender is not at this router
+	Consumers     []Client `json:"consumers,omitempty"` // at most [MaxConsumers]
+	Onward        []string `json:"onward,omitempty"`    // the routers that got a copy; at most [MaxConsumers]
+	Copies        int      `json:"copies"`
+	ToQueue       bool     `json:"toQueue,omitempty"`       // the message goes to a queue or topic
+	InTransaction bool     `json:"inTransaction,omitempty"` // the message is sent in a transaction
+	FromQueue     bool     `json:"fromQueue,omitempty"`     // the message comes from a queue or subscription
 
 	MessageID     string `json:"messageId,omitempty"`
 	CorrelationID string `json:"correlationId,omitempty"`

@@ -55,7 +55,9 @@ func ParseOutcomes(list string) (outcomes []string, err error) {
 		if !slices.Contains(Outcomes, word) {
 			return nil, fmt.Errorf("%q is not an outcome: choose from %s", word, strings.Join(Outcomes, ", "))
 		}
-		outcomes = append(outcomes, word)
+		if !slices.Contains(outcomes, word) {
+			outcomes = append(outcomes, word)
+		}
 	}
 	return outcomes, nil
 }
@@ -189,7 +191,7 @@ func (s *Set) Open(name string, what Selection, owner Owner, allows func(name st
 	defer s.mu.Unlock()
 	all, ofUser, restricted := s.All(), 0, 0
 	for _, t := range all {
-		if t.Owner.User == owner.User {
+		if t.Owner.User == owner.User && t.Owner.IsOperator == owner.IsOperator {
 			ofUser++
 		}
 		if !t.Owner.IsOperator {

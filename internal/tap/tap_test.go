@@ -32,7 +32,7 @@ func TestTapsAreLimited(t *testing.T) {
 	if n, err := count(func(i int) Owner { return Owner{User: fmt.Sprint(i)} }); n != maxTaps/2-maxTapsPerUser || err != errLimit {
 		t.Errorf("other restricted users get %d taps: %v", n, err)
 	}
-	if n, err := count(func(i int) Owner { return Owner{User: fmt.Sprint("op", i), IsOperator: true} }); n != maxTaps/2 || err != errLimit {
+	if n, err := count(func(i int) Owner { return Owner{User: []string{"ann", "bob", "cy"}[i%3], IsOperator: true} }); n != maxTaps/2 || err != errLimit {
 		t.Errorf("operators get %d taps: %v", n, err)
 	}
 }
@@ -99,5 +99,11 @@ func TestBodyIsCut(t *testing.T) {
 			}
 			part.Describe(message[:end], false, true) // a truncated message must not cause a panic
 		}
+	}
+}
+
+func TestRepeatedOutcomesCountOnce(t *testing.T) {
+	if got, err := ParseOutcomes(strings.Repeat("Accepted, ", 1000) + "none"); err != nil || fmt.Sprint(got) != "[accepted none]" {
+		t.Errorf("the outcomes are %v: %v", got, err)
 	}
 }

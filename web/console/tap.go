@@ -65,7 +65,7 @@ func (c *Console) tap(w http.ResponseWriter, r *http.Request, one *session) {
 		return
 	}
 	defer end()
-	if _, err := one.observer.latestView(ctx, 0); err != nil { // the observer finds the routers
+	if err := one.observer.awaitRouters(ctx); err != nil {
 		writeRouterError(w, err)
 		return
 	}
@@ -99,11 +99,33 @@ type untappedRouter struct {
 	err error
 }
 
-// openAgents attaches to the agent of each router that the user may see, always including the
-// console's own. The links are on the user's connection, so the routers apply that user's rights.
+// maxDiscoveryWait limits how long a tap waits for the observer to find all routers.
+const maxDiscoveryWait = 10 * time.Second
+
+// awaitRouters waits until the observer has had the chance to find every router, or for
+// maxDiscoveryWait. The observer stops while the page is hidden, and then starts from its own router.
+func (o *observer) awaitRouters(ctx context.Context) error {
+	known := 0.0
+	for deadline := time.Now().Add(maxDiscoveryWait); ; {
+		v, err := o.latestView(ctx, known)
+		if err != nil || v == nil {
+			return err
+		}
+		o.mu.Lock()
+		isComplete := o.discovered()
+		o.mu.Unlock()
+		if known = v.time; isComplete || time.Now().After(deadline) {
+			return nil
+		}
+	}
+}
+
+// openAgents attaches to the agent of each router that the user may see, the console's own first. The
+// links are on the user's connection, so the routers apply that user's rights.
 func (s *session) openAgents(ctx context.Context) (routers []feed.Router, untapped []untappedRouter) {
 	states := s.observer.routerStates()
-	for _, id := range sortedKeys(states) {
+	ids := slices.DeleteFunc(sortedKeys(states), func(id string) bool { return id == s.observer.self })
+	for _, id := range slices.Insert(ids, 0, s.observer.self) {
 		var agent *client.Agent
 		err := states[id]
 		if err == nil {

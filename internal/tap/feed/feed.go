@@ -188,10 +188,16 @@ func (f *Feed) take(ctx context.Context, r Router) (lines []tap.Line, skipped ui
 }
 
 // Next returns what is new. It does not wait.
-func (f *Feed) Next() (u Update) {
+func (f *Feed) Next() Update { return f.update(time.Now().Add(-2 * f.interval)) }
+
+// Rest is Next for the last time. It includes the lines whose other half may yet arrive.
+func (f *Feed) Rest() Update { return f.update(time.Now().Add(f.interval)) }
+
+// update returns the gaps, and the lines that have arrived before a time.
+func (f *Feed) update(before time.Time) (u Update) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, l := range f.joiner.release(time.Now().Add(-2 * f.interval)) {
+	for _, l := range f.joiner.release(before) {
 		if f.what.Selects(&l) {
 			u.Lines = append(u.Lines, l)
 		}

@@ -34,12 +34,13 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 	ticker := time.NewTicker(f.Interval())
 	defer ticker.Stop()
 	for printed := 0; ; {
+		next := f.Next
 		select {
 		case <-ctx.Done():
-			return nil
+			next = f.Rest
 		case <-ticker.C:
 		}
-		u := f.Next()
+		u := next()
 		for _, l := range u.Lines {
 			if opts.JSON {
 				fmt.Fprintf(s.Out, "%s\n", client.AppendJSON(nil, feed.Object(&l), client.OneLine))
@@ -59,7 +60,7 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 			}
 			fmt.Fprintln(req.Notes, escapeInvisible(g.String()))
 		}
-		if req.Count > 0 && printed == req.Count {
+		if ctx.Err() != nil || (req.Count > 0 && printed == req.Count) {
 			return nil
 		}
 	}
@@ -125,7 +126,9 @@ func (o Options) tapText(l *tap.Line, withBody bool) string {
 	if more := l.Copies - len(consumers); more > 0 && len(l.Consumers) == tap.MaxConsumers {
 		consumers = append(consumers, fmt.Sprintf("(+%d)", more))
 	}
-	if len(consumers) == 0 {
+	if len(consumers) == 0 && l.InTransaction && l.Outcome == "accepted" {
+		consumers = append(consumers, "(commit)")
+	} else if len(consumers) == 0 {
 		consumers = append(consumers, "(none)")
 	}
 	text := fmt.Sprintf("%s  %-7s  %s  from=%s  to=%s  id=%s  correlation-id=%s  reply-to=%s  %s  %.1fms", l.Time.UTC().Format("15:04:05.000"), feed.Kind(l),

@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/tap"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -56,6 +57,16 @@ func TestEveryKindOfDeliveryHasALine(t *testing.T) {
 		"anonymous to a queue": {"queue", func(n *network) {
 			n.session(n.senders, "s").Sender(Anonymous, "queue").Put(m)
 		}, []string{`enqueue  queue  from=s@.* accepted`}},
+		"presettled to a queue": {"queue", func(n *network) {
+			n.sender("s", "queue").Send(m, Presettled)
+		}, []string{`enqueue  queue  from=s@.* presettled`}},
+		"transaction without a queue": {"news", func(n *network) {
+			n.consumer("c", "news")
+			s := n.sender("s", "news")
+			x := s.Session.Controller().Declare()
+			x.Post(s, m)
+			x.Rollback()
+		}, []string{`from=s@\w  to=\(commit\) .* accepted`}},
 		"returned to a queue": {"queue", func(n *network) {
 			c := n.consumer("c", "queue")
 			deliver(n.sender("s", "queue"), c, m, StateFailed)
@@ -197,5 +208,31 @@ func TestTapContinuesAfterARestart(t *testing.T) {
 		if run.Expect(`@E .* accepted`); !strings.Contains(run.Notes(), "Lines of router E are missing") {
 			t.Errorf("the notes are %s", run.Notes())
 		}
+	})
+}
+
+func TestQueueOfAnExternalBroker(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		a := Interior(t, "A", WaypointSection("jobs"))
+		b := Interior(t, "B", WaypointSection("jobs")).Join(a)
+		a.LinkTo(t.ExternalBroker(standin.Options{Name: "X", Container: "rabbit", Product: standin.RabbitMQ}), "jobs", nil)
+		Start(a, b)
+		time.Sleep(10 * time.Second)
+		n := &network{t, b, b, a}
+		c, run := n.consumer("c", "jobs"), n.tap(tap.Selection{Address: "jobs"})
+		deliver(n.sender("s", "jobs"), c, message("1", nil, ""), outOfStock)
+		run.Expect(`enqueue  jobs  from=s@B  to=rabbit@A.* accepted`, `dequeue  jobs  from=\S+  to=c@B .* rejected`)
+	})
+}
+
+func TestInterruptedTapPrintsTheLinesThatItHolds(t *testing.T) {
+	forNetworks(t, plain, func(n *network) {
+		n.consumer("c", "a").AcceptAll()
+		run := n.tap(tap.Selection{Address: "a"})
+		n.sender("s", "a").Put(Text("m"))
+		time.Sleep(300 * time.Millisecond)
+		run.Interrupt()
+		run.Expect(`from=s@`)
 	})
 }

@@ -13,12 +13,14 @@ import (
 
 // startGuarded starts a hub and an edge router, and returns the hub's ports for several kinds of user.
 func startGuarded(t *Simulation) (hub *Router, ports map[string]int) {
-	hub = Interior(t, "H", Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("$default", AnyAddress), RouterVhost("acme", AnyAddress))
+	hub = Interior(t, "H", Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("$default", AnyAddress), RouterVhost("acme", AnyAddress),
+		RouterVhost("wide", AnyAddress+`, "managementScope": "network"`), WaypointSection("team/way"), Section("address", Attributes{"prefix": "team/spare", "enableFallback": true}))
 	ports = map[string]int{
-		"operator":   hub.Clients,
-		"read-only":  hub.Group("viewers", "normal", AnyAddress+`, "allowManagementChanges": false`),
-		"restricted": hub.Group("team", "normal", `"sources": "team/*", "targets": "*", "managementScope": "network"`),
-		"tenant":     hub.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"}),
+		"operator":    hub.Clients,
+		"read-only":   hub.Group("viewers", "normal", AnyAddress+`, "allowManagementChanges": false`),
+		"restricted":  hub.Group("team", "normal", `"sources": "team/*", "targets": "*", "allowWaypointLinks": false, "allowFallbackLinks": false, "managementScope": "network"`),
+		"wide tenant": hub.Listen(Attributes{"multiTenant": true, "policyVhost": "wide"}),
+		"tenant":      hub.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"}),
 	}
 	Start(hub, Edge(t, "E").Join(hub))
 	time.Sleep(3 * time.Second)
@@ -34,11 +36,15 @@ func TestWhoMayTap(t *testing.T) {
 			{"operator", "_topo/0/H/temp.x", "at 2 of 2 routers"},
 			{"operator", "$management", "own services cannot be tapped"},
 			{"read-only", "payroll", "read-only"},
-			{"restricted", "team/jobs", "Router E is not tapped: A user with restricted sources"},
+			{"restricted", "team/jobs", "Router E is not tapped: A tenant, or a user with restricted sources"},
 			{"restricted", "team/jobs", "at 1 of 2 routers"},
 			{"restricted", "payroll", "needs the right to receive from 'payroll'"},
 			{"restricted", "team/jobs::audit", "needs the right to receive"},
 			{"restricted", "_topo/0/H/temp.x", "needs the right to receive"},
+			{"restricted", "team/#", "needs the right to receive"},
+			{"restricted", "team/way", "needs the right to receive"},
+			{"restricted", "team/spare", "needs the right to receive"},
+			{"wide tenant", "payroll", "needs the right to receive"},
 			{"tenant", "acme/jobs", "at 1 of 1 routers"},
 			{"tenant", "payroll", "outside your address space"},
 			{"tenant", "other/jobs", "outside your address space"},
@@ -103,5 +109,15 @@ func TestOnlyItsClientReadsATap(t *testing.T) {
 			}
 		}
 		owner.Must(tap.GetLines, "tap", "mine", nil)
+	})
+}
+
+func TestTapShowsNoToken(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, _ := startGuarded(t)
+		run := t.Tap(hub.Clients, tap.Selection{Address: "$cbs", Bodies: true}, TapOptions{})
+		hub.Connect(t).Sender(Anonymous, "$cbs").Send(Text("token")).Outcome()
+		run.Expect()
 	})
 }
