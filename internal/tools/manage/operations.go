@@ -72,6 +72,10 @@ func (o *Operation) meaning(byOption map[string]string) *Operation {
 	return o
 }
 
+// backupNeedsOneConnection ends the summary of each backup operation.
+const backupNeedsOneConnection = "A backup belongs to its connection and ends with it, so a later qdmanage command cannot read or cancel it. " +
+	"To write a backup to a file, use qdcluster --backup FILE."
+
 var table = []*Operation{
 	declare("query [--type TYPE] [ATTRIBUTE...]", columnWords, slices.Concat(typeOptions, []string{"network"}),
 		"List the entities of a type, with the named attributes or all of them. To select one entity, use read.", "--type queue name msgDepth"),
@@ -115,9 +119,9 @@ var table = []*Operation{
 	declareOwn("stop --name MEMBER", "Stop a member of a cluster until its router is restarted.", "--name C"),
 	declareOwn("stop-all --name MEMBER", "Stop all members of a member's cluster, with the same messages in all their stores.", "--name A"),
 	declareOwn("recover --name MEMBER", "After the permanent loss of a majority, form a new cluster from this router's member and its data alone.", "--name A"),
-	declareOwn("backup --name BROKER", "Start a backup of a broker's durable queues, and print its backupId. qdcluster writes a whole backup to a file.", "--name broker"),
-	declareOwn("backup-read --name BROKER backupId=ID", "Print the next bytes of a backup.", "--name broker backupId=ID"),
-	declareOwn("backup-cancel --name BROKER backupId=ID", "Cancel an unfinished backup.", "--name broker backupId=ID"),
+	declareOwn("backup --name BROKER", "Start a backup of a broker's durable queues, and print its backupId. "+backupNeedsOneConnection, "--name broker"),
+	declareOwn("backup-read --name BROKER backupId=ID", "Print the next bytes of a backup. "+backupNeedsOneConnection, "--name broker backupId=ID"),
+	declareOwn("backup-cancel --name BROKER backupId=ID", "Cancel an unfinished backup. "+backupNeedsOneConnection, "--name broker backupId=ID"),
 
 	declareOwn("get-log [limit=N]", "Print the newest entries of the router's log.", "limit=20").keyword("limit", "N", "number of entries. Defaults to all"),
 	declareOwn("get-routers", "List the brokers of the network with their routers.", ""),
