@@ -22,8 +22,6 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/access"
 	"qdrouter/internal/base/safetext"
-	"qdrouter/internal/files/safefile"
-	"qdrouter/internal/files/textfile"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
@@ -56,6 +54,8 @@ type Task struct {
 	args      []string
 	warnings  []string // printed on standard error before the result
 	footnote  string   // printed on standard error after the result
+
+	routerAttributes map[string][]any // the replies to GET-ATTRIBUTES, by entity type
 }
 
 // Parse builds a Task from an operation and its arguments. Any error is a cli.UsageError.
@@ -69,7 +69,7 @@ func Parse(args []string, opts Options) (*Task, error) {
 	}
 	opts.Type = longType(opts.Type)
 	declared, _ := Lookup(args[0])
-	t := &Task{opts: opts, operation: args[0], declared: declared, args: args[1:]}
+	t := &Task{opts: opts, operation: args[0], declared: declared, args: args[1:], routerAttributes: map[string][]any{}}
 	if opts.Network && (!declared.uses("network") || !t.isOfBroker() || opts.Directed) {
 		return nil, cli.UsageError("--network is only for a query of queues, topics or subscriptions, without -r or -d")
 	}
@@ -198,6 +198,11 @@ func warn(notes io.Writer, warnings ...string) {
 // execute sends the task's requests and returns the text to print, or nil if there is none.
 func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer) ([]byte, error) {
 	operation := strings.ToUpper(t.operation)
+	if operation == "DELETE" {
+		if err := t.checkInputOfDelete(ctx, agent, in); err != nil {
+			return nil, err
+		}
+	}
 	if t.hasSchemaArguments() {
 		return t.runWithSchemaArguments(ctx, agent, notes)
 	}
@@ -205,14 +210,15 @@ func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, n
 	case "QUERY":
 		return t.query(ctx, agent, notes)
 	case "CREATE":
-		return t.requestEach(in, notes, "created", func(attributes client.Map) (any, error) {
+		return t.requestEach(ctx, agent, in, notes, "created", func(attributes client.Map) (any, error) {
 			s := t.selectorFor(attributes)
 			reply, err := agent.Create(ctx, s.Type, s.Name, attributes)
 			noteWarning("created", reply, notes)
+			t.warnOfOtherIdentity(reply, notes)
 			return reply, err
 		})
 	case "UPDATE":
-		return t.requestEach(in, notes, "updated", func(attributes client.Map) (any, error) {
+		return t.requestEach(ctx, agent, in, notes, "updated", func(attributes client.Map) (any, error) {
 			reply, err := agent.Update(ctx, t.selectorFor(attributes), coerceBooleans(attributes))
 			noteWarning("updated", reply, notes)
 			return reply, err
@@ -282,25 +288,21 @@ func (t *Task) optionSelector() client.Selector {
 
 // requestEach makes one request with the attributes in the arguments, or one for each map on standard input (MG 12.5). It stops at
 // the first failure. done is the verb for the progress note, such as "created".
-func (t *Task) requestEach(in io.Reader, notes io.Writer, done string, request func(client.Map) (any, error)) ([]byte, error) {
+func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer, done string, request func(client.Map) (any, error)) ([]byte, error) {
 	if !t.opts.Stdin {
 		attributes, err := parseAttributes(t.args, t.opts.Type)
 		if err != nil {
 			return nil, err
 		}
 		typeName := t.selectorFor(expandType(attributes)).Type
-		if ignored := ignoredAttributes(attributes, typeName); len(ignored) > 0 {
+		if ignored := t.ignoredAttributes(ctx, agent, attributes, typeName); len(ignored) > 0 {
 			return nil, unknownAttribute(ignored[0], cmp.Or(typeName, "entity"))
 		}
 		return t.formatJSON(request(expandType(attributes)))
 	}
-	data, err := textfile.ReadAll(in, safefile.Large)
+	text, err := readText(in)
 	if err != nil {
 		return nil, err
-	}
-	text, err := textfile.DecodeUnicode(data)
-	if err != nil {
-		return nil, client.Failf("UnicodeDecodeError", "stdin: %w", err)
 	}
 	input, err := client.ParseJSON([]byte(text))
 	if err != nil {
@@ -313,7 +315,7 @@ func (t *Task) requestEach(in io.Reader, notes io.Writer, done string, request f
 	if err := t.checkArgumentsWithStdin(entities); err != nil {
 		return nil, err
 	}
-	warn(notes, t.ignoredOnStdin(entities)...)
+	warn(notes, t.ignoredOnStdin(ctx, agent, entities)...)
 	switch input := input.(type) {
 	case client.Map:
 		return t.formatJSON(request(expandType(input)))
@@ -362,7 +364,7 @@ func (t *Task) runCustom(ctx context.Context, agent *client.Agent) ([]byte, erro
 	return t.invoke(ctx, agent, properties)
 }
 
-// extraProperties returns the value of --properties.
+// extraProperties returns the value of --properties. JSON's null counts as an empty map.
 func (t *Task) extraProperties() (client.Map, error) {
 	if t.opts.Properties == "" {
 		return nil, nil
@@ -372,7 +374,7 @@ func (t *Task) extraProperties() (client.Map, error) {
 		return nil, err
 	}
 	m, ok := extra.(client.Map)
-	if !ok {
+	if !ok && extra != nil {
 		return nil, client.Failf("ValueError", "--properties is not a JSON map")
 	}
 	return m, nil

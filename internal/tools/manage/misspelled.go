@@ -4,6 +4,7 @@ package manage
 // because scripts match the error on standard output.
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -57,25 +58,40 @@ var lenientTypes = []string{
 }
 
 // ignoredAttributes returns the names among an entity's attributes that the router would ignore.
-func ignoredAttributes(attributes client.Map, typeName string) (names []string) {
-	t := config.TypeByName(typeName)
-	isLenient := t != nil && slices.Contains(lenientTypes, t.Name)
+func (t *Task) ignoredAttributes(ctx context.Context, agent *client.Agent, attributes client.Map, typeName string) (names []string) {
+	entityType := config.TypeByName(typeName)
+	isLenient := entityType != nil && slices.Contains(lenientTypes, entityType.Name)
 	for _, e := range attributes {
-		isUnknown := isLenient && e.Key != "" && t.Lookup(e.Key) == nil && !slices.Contains(attributeNames(typeName), e.Key)
-		if isUnknown || (t == nil && unknownOption.MatchString(e.Key)) { // a request without a type may select a lenient one
+		isUnknown := isLenient && e.Key != "" && entityType.Lookup(e.Key) == nil && !slices.Contains(attributeNames(typeName), e.Key) &&
+			!t.routerHasAttribute(ctx, agent, entityType.LongName, e.Key)
+		if isUnknown || (entityType == nil && unknownOption.MatchString(e.Key)) { // a request without a type may select a lenient one
 			names = append(names, e.Key)
 		}
 	}
 	return names
 }
 
+// routerHasAttribute reports whether the router, which may be newer than this program, lists an
+// attribute of a type. It asks once for each type, and reports false if that request fails.
+func (t *Task) routerHasAttribute(ctx context.Context, agent *client.Agent, longName, attribute string) bool {
+	listed, asked := t.routerAttributes[longName]
+	if !asked {
+		reply, _ := agent.Get(ctx, "GET-ATTRIBUTES", longName)
+		byType, _ := reply.(client.Map)
+		value, _ := byType.Get(longName)
+		listed, _ = value.([]any)
+		t.routerAttributes[longName] = listed
+	}
+	return slices.Contains(listed, any(attribute))
+}
+
 // ignoredOnStdin returns a warning for each key of the entities that the router will ignore. Such
 // a key is not an error, because a JSON file may have keys for other programs.
-func (t *Task) ignoredOnStdin(entities []any) (warnings []string) {
+func (t *Task) ignoredOnStdin(ctx context.Context, agent *client.Agent, entities []any) (warnings []string) {
 	for _, item := range entities {
 		entity, _ := item.(client.Map)
 		typeName := longType(t.selectorFor(entity).Type)
-		for _, name := range ignoredAttributes(entity, typeName) {
+		for _, name := range t.ignoredAttributes(ctx, agent, entity, typeName) {
 			warnings = append(warnings, fmt.Sprintf("'%s' on standard input is not an attribute of %s, and has no effect%s", name, typeName, didYouMean(name, attributeNames(typeName))))
 		}
 	}
@@ -101,7 +117,17 @@ func (t *Task) unknownColumns(known []string) (warnings []string) {
 // suggestionFor returns a line that names the probable cause of a task's failure, or "".
 func (t *Task) suggestionFor(err error) string {
 	if e, ok := errors.AsType[*unknownAttributeError](err); ok {
-		if meant := spelling.Closest(strings.TrimLeft(e.name, "-"), attributeNames(e.typeName)); meant != "" {
+		names := attributeNames(e.typeName)
+		meant := spelling.Closest(strings.TrimLeft(e.name, "-"), names)
+		if meant != "" && meant == e.name { // an unlisted alias, such as fallback for enableFallback
+			meant = ""
+			if i := slices.IndexFunc(names, func(n string) bool {
+				return n != e.name && strings.HasSuffix(strings.ToLower(n), strings.ToLower(e.name))
+			}); i >= 0 {
+				meant = names[i]
+			}
+		}
+		if meant != "" {
 			return fmt.Sprintf("Did you mean %s=VALUE?", meant)
 		}
 		return ""

@@ -40,12 +40,12 @@ func (t *Task) query(ctx context.Context, agent *client.Agent, notes io.Writer) 
 	}
 	entities := appendEntities([]any{}, table, own)
 	reported := slices.Clone(table.Names)
-	if own != "" {
+	if t.isOfBroker() { // router is a valid column, which only the rows of other routers or of --network have
 		reported = append(reported, "router")
 	}
 	for _, other := range others.Tables {
 		entities = appendEntities(entities, other.Table, other.Router)
-		reported = append(append(reported, other.Table.Names...), "router")
+		reported = append(reported, other.Table.Names...)
 	}
 	warn(notes, t.unknownColumns(reported)...)
 	for _, note := range others.Missing {

@@ -51,7 +51,7 @@ func (o *Operation) CheckOption(option, value string) error {
 
 // checkUnused refuses or warns about each part of the command line that the operation would not use.
 func (t *Task) checkUnused() error {
-	for _, problem := range slices.Concat(t.unusedOptions(), t.unusedWords()) {
+	for _, problem := range slices.Concat(t.unusedOptions(), t.unusedWords(), t.conflictingKeywords()) {
 		if t.declared.changes() {
 			return cli.UsageError(problem)
 		}
@@ -62,32 +62,34 @@ func (t *Task) checkUnused() error {
 
 // unusedOptions describes the options that the operation would ignore. Ignoring an empty value loses nothing.
 func (t *Task) unusedOptions() (problems []string) {
+	isCreate := t.declared.Name == "create" // compares --identity with the reply
+	isDelete := t.declared.Name == "delete" // compares --stdin and --body with the request
 	for _, option := range []struct {
 		name  string
 		given bool
 	}{
 		{"type", t.opts.Type != ""},
 		{"name", t.opts.Name != ""},
-		{"identity", t.opts.Identity != ""},
-		{"stdin", t.opts.Stdin},
-		{"body", hasContent(t.opts.Body)},
-		{"properties", hasContent(t.opts.Properties)},
+		{"identity", t.opts.Identity != "" && !isCreate},
+		{"stdin", t.opts.Stdin && !isDelete},
+		{"body", hasContent(t.opts.Body) && !isDelete},
+		{"properties", t.propertiesAddToRequest()},
 	} {
 		if err := t.declared.CheckOption(option.name, ""); option.given && err != nil {
 			problems = append(problems, err.Error())
 		}
 	}
-	if t.declared.words == noWords && t.declared.uses("properties") && hasContent(t.opts.Properties) && !t.hasSchemaArguments() {
+	if t.declared.words == noWords && t.declared.uses("properties") && t.propertiesAddToRequest() && !t.hasSchemaArguments() {
 		problems = append(problems, "--properties applies to "+t.declared.Name+" only with --type queue, topic or subscription")
 	}
 	return slices.Compact(problems)
 }
 
-// hasContent reports whether the value of --body or --properties is more than nothing or an empty map.
+// hasContent reports whether the value of --body is more than nothing, null or an empty map.
 func hasContent(text string) bool {
 	value, err := client.ParseJSON([]byte(text))
 	m, isMap := value.(client.Map)
-	return text != "" && (err != nil || !isMap || len(m) > 0)
+	return text != "" && (err != nil || (!isMap && value != nil) || len(m) > 0)
 }
 
 // unusedWords describes the arguments that the operation would ignore. An empty argument, which a
@@ -110,9 +112,6 @@ func (t *Task) unusedWords() (problems []string) {
 			problems = append(problems, fmt.Sprintf("%s has no argument '%s'%s", o.Name, name, didYouMean(name, o.keywordNames())))
 		}
 	}
-	if t.hasSchemaArguments() && t.countSelectors() > 1 { // only the last one is sent, which selects more messages than intended
-		problems = append(problems, "selector is given more than once: join the conditions with AND or OR")
-	}
 	return problems
 }
 
@@ -123,40 +122,4 @@ var standardProperties = []string{"type", "name", "identity", "locales", "entity
 // warning repeats such an argument, because it may be a password.
 func (t *Task) followsUnknownOption(i int) bool {
 	return i > 0 && !unknownOption.MatchString(t.args[i]) && unknownOption.MatchString(t.args[i-1]) && !strings.Contains(t.args[i-1], "=")
-}
-
-func (t *Task) countSelectors() (n int) {
-	for _, arg := range t.args {
-		if strings.HasPrefix(arg, "selector=") {
-			n++
-		}
-	}
-	extra, _ := t.extraProperties() // running the task reports an error
-	if _, given := extra.Get("selector"); given {
-		n++
-	}
-	return n
-}
-
-// checkArgumentsWithStdin refuses an argument of create or update with --stdin, unless every entity
-// on standard input has the same value.
-func (t *Task) checkArgumentsWithStdin(entities []any) error {
-	for _, arg := range t.args {
-		name, text, _ := strings.Cut(arg, "=")
-		differs := func(item any) bool {
-			entity, _ := item.(client.Map)
-			value, given := entity.Get(name)
-			switch s := t.selectorFor(entity); name {
-			case "type":
-				return longType(s.Type) != longType(text)
-			case "name":
-				return s.Name != text
-			}
-			return !given || fmt.Sprint(value) != text
-		}
-		if arg != "" && slices.ContainsFunc(entities, differs) {
-			return cli.UsageError(fmt.Sprintf("%s --stdin would ignore the argument '%s': put all attributes in the JSON", t.declared.Name, name))
-		}
-	}
-	return nil
 }
