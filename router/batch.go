@@ -144,7 +144,10 @@ type outTransfer struct {
 	own     bool // the message originates at this router
 	// fromOutbox marks a message that is sent from the router's buffer for its queue, instead of on
 	// arrival. That buffer has already accounted for its memory.
-	fromOutbox    bool
+	fromOutbox bool
+	// isCleared marks a message for which its client's reader has found space, or has waited for it.
+	// It may then wait in any backlog that moves, whatever other readers have added meanwhile.
+	isCleared     bool
 	last          bool // transferStreamStart, transferChunk: the message ends here
 	aborted       bool
 	out           *outLink

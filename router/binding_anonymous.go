@@ -169,7 +169,9 @@ func (qb *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
 	route := qb.anonymous
 	route.closed.Store(true)
 	qb.client.conn.lock()
-	idle := unused(route) && qb.kept.Len() == 0
+	heardAt := qb.client.conn.heardSince(0) // a paused reader may hold a message for the route
+	wasPaused := heardAt != 0 && qb.client.conn.r.now()-heardAt < int64(anonymousIdle)
+	idle := unused(route) && qb.kept.Len() == 0 && !wasPaused
 	qb.client.conn.unlock()
 	for _, bl := range qb.links {
 		idle = idle && bl.far().idle()

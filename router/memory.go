@@ -126,7 +126,7 @@ func (lc *lockedConn) canQueue(o *outTransfer, b *batch) bool {
 		in.lastQueuedOn.Store(account)
 	}
 	drains := in != nil && !o.isMulticast() && !lc.hasStopped(o.out, b.now)
-	if !account.Admits(o.size(), drains) {
+	if !account.Admits(o.size(), drains) && !(drains && o.isCleared && account.FitsPart(0, o.size())) {
 		lc.r.countMemoryRefusal()
 		return false
 	}

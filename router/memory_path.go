@@ -42,12 +42,14 @@ func (p *path) isFull(ahead int, now int64) bool {
 }
 
 // hasFullOutbox is isFull for messages that their sender's outbox is to keep. An outbox is moving while
-// its queue takes messages from any sender at this router. An empty one takes the bytes in any case.
+// its queue takes messages from any sender at this router. Messages that are merely on their way to a
+// healthy queue do not make it full, unless they take 1/512 of the memory.
 func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	lc, qe := p.in.conn.lock(), p.queue
 	defer lc.unlock()
 	isMoving := len(qe.links) > 0 && now-qe.links[0].entry.movedAt.Load() < queuePatience
-	return qe.kept.Len() > 0 && isMoving && !lc.isReceiving(now) && lc.r.budget.PausesOutbox(ahead+p.bytes)
+	isBehind := qe.kept.IsHolding() || lc.account.Used.Load()+int64(p.bytes) > lc.r.budget.Share()/16
+	return qe.kept.Len() > 0 && isBehind && isMoving && !lc.isReceiving(now) && lc.r.budget.PausesOutbox(ahead+p.bytes)
 }
 
 // queuePatience is the time in nanoseconds after which a queue that takes no message has stopped. A full

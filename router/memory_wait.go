@@ -66,7 +66,13 @@ func (cr *connReader) awaitMemory() {
 	b.pending = slices.DeleteFunc(b.pending, func(i int) bool { return slices.Contains(deferred, i) })
 	b.run()
 	b.pending = append(b.pending, deferred...)
-	cr.awaitPaths(waiting, owned)
+	if !cr.awaitPaths(waiting, owned) {
+		for _, i := range deferred {
+			for j := range b.work[i].transfers {
+				b.work[i].transfers[j].isCleared = false
+			}
+		}
+	}
 	cr.passOn(waiting)
 }
 
@@ -105,8 +111,9 @@ func (cr *connReader) awaitOutbox(messages ...message) {
 	cr.awaitPaths(paths, owned)
 }
 
-// addPath adds the transfer o to paths, if it is the client's message to a single consumer. A client
-// does not wait for its own consumers, whose credit the router would not read meanwhile.
+// addPath adds the transfer o to paths, if it is the client's message to a single consumer, and
+// marks it as cleared. A client does not wait for its own consumers, whose credit the router would not
+// read meanwhile.
 func (cr *connReader) addPath(paths []path, o *outTransfer) []path {
 	in, out := o.sender(), o.out
 	if in == nil || in.conn != cr.Conn || out.conn == cr.Conn || o.isMulticast() {
@@ -116,7 +123,7 @@ func (cr *connReader) addPath(paths []path, o *outTransfer) []path {
 		paths = append(paths, path{in: in, out: out})
 	}
 	p := &paths[len(paths)-1]
-	p.bytes += o.size()
+	p.bytes, o.isCleared = p.bytes+o.size(), true
 	if o.kind != transferChunk && out.conn.opts.Role.OfRouters() {
 		p.inFlight += flightSize(o.size(), o.kind == transferWhole || o.last)
 	}
@@ -144,14 +151,15 @@ func (cr *connReader) awaitBuffer(in *inLink, n int) {
 }
 
 // awaitPaths blocks the reader while one of the paths is full. owned is the size of the messages
-// that the reader holds outside its read buffer, and that are not charged yet.
-func (cr *connReader) awaitPaths(paths []path, owned int) {
+// that the reader holds outside its read buffer, and that are not charged yet. It reports false if the
+// reader must continue although a path is full.
+func (cr *connReader) awaitPaths(paths []path, owned int) (hasSpace bool) {
 	w := memoryWait{paths: paths}
 	if !hasFullPath(paths, 0, cr.b.now) {
-		return
+		return true
 	}
 	if w.streams = cr.arrivingStreams(); w.isAwaited() {
-		return
+		return false
 	}
 	cr.prepareClientForPause(paths)
 
@@ -170,6 +178,7 @@ func (cr *connReader) awaitPaths(paths []path, owned int) {
 	cr.pause(func() { <-w.over })
 	held.Charge(-owned - cr.partialBytes)
 	cr.account.Charge(cr.partialBytes)
+	return true
 }
 
 // arrivingStreams returns the copies of the client's streamed messages whose end has not reached their

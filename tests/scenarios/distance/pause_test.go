@@ -21,6 +21,7 @@ type burst struct {
 	aside      string
 	streamed   int  // if not 0, the size of every second message
 	ownSinks   bool // each client has a slow consumer of its own
+	oneSink    bool // those consumers share a connection
 	presettled bool
 }
 
@@ -59,14 +60,27 @@ func TestEveryBurstWaitsAtEveryBottleneck(t *testing.T) {
 	}
 }
 
+// Each link has a backlog only now and then, but their connection's backlog is large.
+func TestBurstWaitsForManyLinksOfOneConsumer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		fast := line{2 * time.Millisecond, 1_000_000}
+		burst{clients: 50, count: 12, size: 60_000, ownSinks: true, oneSink: true}.run(startChain(t, fast), bottleneck{fast, atSite, atSite, true})
+	})
+}
+
 // run fails the test unless every message of the burst arrives, within each router's memory.
 func (b burst) run(n *chain, at bottleneck) {
 	sinks := make([]*Receiver, 1)
 	if b.ownSinks {
 		sinks = make([]*Receiver, b.clients)
 	}
+	var consumer *Session
 	for i := range sinks {
-		sinks[i] = at.to(n).Connect(n.Simulation).Receiver(fmt.Sprint("images", i))
+		if consumer == nil || !b.oneSink {
+			consumer = at.to(n).Connect(n.Simulation)
+		}
+		sinks[i] = consumer.Receiver(fmt.Sprint("images", i))
 		if at.slowSink {
 			consumeSteadily(n.Simulation, sinks[i], 1, min(time.Duration(b.size*len(sinks))*time.Microsecond, 150*time.Millisecond))
 		} else {
@@ -227,6 +241,71 @@ func TestPauseStrandsNoMessageOfAnotherAddress(t *testing.T) {
 		expectArrivals(slow, clients*count)
 		if got := received(leaving) + received(staying); got != clients*count*3 {
 			t.Errorf("the workers have got %d messages", got)
+		}
+	})
+}
+
+// startWithFullQueue starts a router whose queue "images" has no consumer, and more senders than the memory allows.
+// The queue "orders" is healthy. prepare is called with another client before the burst.
+func startWithFullQueue(t *Simulation, prepare func(client *Session)) (client *Session, orders *Receiver) {
+	t.DiskLatency = time.Millisecond
+	r := startSmallRouter(t, StoreSection(t), Section("queue", Attributes{"name": "images", "maxSize": "8M"}), Section("queue", Attributes{"name": "orders", "persistAll": true}))
+	client, orders = r.Connect(t), r.Connect(t).Receiver("orders")
+	client.Conn.Patience, orders.Conn.Patience = time.Minute, time.Minute
+	orders.AcceptAll()
+	prepare(client)
+	var senders []*Sender
+	for range 40 {
+		s := r.Connect(t).Sender(Named, "images")
+		s.AwaitCredit()
+		senders = append(senders, s)
+	}
+	m := Text(LargeBody(15_000))
+	for range 48 {
+		for _, s := range senders {
+			s.Buffer(m)
+		}
+	}
+	time.Sleep(time.Second)
+	return client, orders
+}
+
+func TestFullQueueDoesNotSlowTheSendersOfAnother(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		var s *Sender
+		startWithFullQueue(t, func(client *Session) { s = client.Sender(Named, "orders") })
+		time.Sleep(25 * time.Second)
+		began := time.Now()
+		for range 2000 {
+			s.Send(Text(LargeBody(1000)))
+			time.Sleep(200 * time.Microsecond)
+		}
+		if s.Put(Text("last")); time.Since(began) > 3*time.Second {
+			t.Errorf("the messages have taken %v", time.Since(began))
+		}
+	})
+}
+
+// The pause lasts longer than an anonymous sender's unused route to a queue is kept.
+func TestPausedAnonymousSenderKeepsItsRoutes(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		var s *Sender
+		client, orders := startWithFullQueue(t, func(client *Session) {
+			s = client.Sender(Anonymous, "images")
+			s.Put(Text("first"))
+		})
+		s.Send(Text(LargeBody(40_000)), Presettled)
+		time.Sleep(100 * time.Millisecond)
+		began := time.Now()
+		client.Conn.Batch(func() {
+			s.Send(Text("second"), Presettled)
+			s.Address = "orders"
+			s.Send(Text("order"), Presettled)
+		})
+		if orders.Expect("order"); time.Since(began) < 10*time.Second {
+			t.Errorf("the client was paused for only %v", time.Since(began))
 		}
 	})
 }
