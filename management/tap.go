@@ -45,7 +45,7 @@ func tapRows(a *Agent, _ viewer) table { return &snapshot[*tap.Tap]{a.taps().All
 // tapOwnerOf returns the owner of the taps that a request creates or reads.
 func tapOwnerOf(req *Request) tap.Owner {
 	who := req.requester
-	owner := tap.Owner{User: string(who.Space) + who.User, IsOperator: who.Scope == access.Network && !who.Restricted && !who.IsTenant}
+	owner := tap.Owner{User: string(who.Space) + who.User, IsOperator: who.Scope == access.Network && !who.Restricted && !who.MayBeTenant}
 	if !who.Forwarded {
 		owner.Connection = req.From.Connection
 	}
@@ -84,7 +84,8 @@ func createTap(a *Agent, k *entityKind, req *Request) (any, error) {
 	case isRouterService(what.Address):
 		return nil, &Error{StatusForbidden, "The routers' own services cannot be tapped"}
 	case !allows(what.Address) && req.requester.Forwarded:
-		return nil, &Error{StatusForbidden, "A tenant, or a user with restricted sources or targets, may tap only the router that it is connected to"}
+		return nil, &Error{StatusForbidden, "A tenant, or a user with restricted sources or targets, may tap only the router that it is connected to. " +
+			"So may any client of a router before 0.5.0"}
 	case !allows(what.Address):
 		return nil, &Error{StatusForbidden, "A tap needs the right to receive from '" + what.Address + "' (sources of your group)"}
 	}

@@ -45,9 +45,9 @@ func (c *Conn) requester(m *message) *access.Requester {
 	p := c.remote.Load()
 	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.opts.User, Host: c.opts.Host, Container: p.container, Directed: c.isDirected(m)}
 	q.QuotaUser, q.Restricted = c.quotaUser(), !c.principal().UsesAll()
-	q.IsTenant = p.tenant != ""
+	q.MayBeTenant = p.tenant != ""
 	if c.opts.Role.OfRouters() {
-		q.IsTenant = q.IsTenant || access.Withheld(m.notes.Withheld)&access.OtherSpaces != 0
+		q.MayBeTenant = q.MayBeTenant || access.Withheld(m.notes.Withheld)&access.NoTenant == 0
 		q.Forwarded = true
 		q.User = string(m.notes.Requester)
 		q.Withhold(access.Withheld(m.notes.Withheld))
@@ -66,7 +66,7 @@ func (c *Conn) signRequest(notes *annotation.Section) {
 	p := c.remote.Load()
 	if !c.opts.Role.OfRouters() {
 		notes.Requester = []byte(cmp.Or(c.opts.User, "anonymous"))
-		notes.Withheld = 0
+		notes.Withheld = uint8(access.NoTenant)
 	}
 	may := p.rights.Permissions(p.tenant)
 	notes.Withheld |= uint8(may.Withheld())
@@ -74,7 +74,7 @@ func (c *Conn) signRequest(notes *annotation.Section) {
 		notes.Withheld |= uint8(access.SomeAddresses)
 	}
 	if p.tenant != "" {
-		notes.Withheld |= uint8(access.OtherSpaces)
+		notes.Withheld &^= uint8(access.NoTenant)
 	}
 }
 

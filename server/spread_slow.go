@@ -32,7 +32,7 @@ func (p *spreader) relieveIfUnconfigured(ctx context.Context, c *spreadCluster) 
 	}
 	if best, ok := p.fastestSuccessor(c); ok {
 		p.move(ctx, c, best.Member, "because this router cannot use the shared text in the cluster's store", mayMove)
-		if c.Status().State != cluster.Active { // only a failed handover starts a pause
+		if c.Status().State != cluster.Active { // the next term as an unconfigured leader must not wait out this handover's pause
 			c.pause = spreadPause{}
 		}
 	}

@@ -51,8 +51,9 @@ const (
 
 	// SomeAddresses says that the requester's sources or targets are restricted.
 	SomeAddresses
-	// OtherSpaces says that the requester is a tenant, and so receives only in its own address space.
-	OtherSpaces
+	// NoTenant withholds nothing: it says that the requester is not a tenant. Routers before 0.5.0
+	// never set it, so their clients may be tenants.
+	NoTenant
 )
 
 // Withheld returns which of CloseConnections and RouteLinks p lacks. A client may lack these
@@ -109,8 +110,8 @@ type Requester struct {
 	// reported.
 	Forwarded bool
 
-	// IsTenant is set if the client is a tenant, also of another router.
-	IsTenant bool
+	// MayBeTenant is set unless the client is known not to be a tenant, here or at another router.
+	MayBeTenant bool
 	// Directed is set if the client has chosen this router, whose agent then leaves other routers'
 	// queues alone.
 	Directed bool

@@ -4,6 +4,7 @@ package manage
 // that agrees with the request is accepted. One that contradicts it or would restrict it is refused.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -179,7 +180,7 @@ func (t *Task) warnOfOtherIdentity(reply any, notes io.Writer) {
 }
 
 // checkInputOfDelete refuses a --body or a standard input that names another entity than the
-// options do, or that has a condition which the request lacks. DELETE sends neither input.
+// options do, or that may have a condition which the request lacks. DELETE sends neither input.
 func (t *Task) checkInputOfDelete(ctx context.Context, agent *client.Agent, in io.Reader) error {
 	inputs := []string{t.opts.Body}
 	if t.opts.Stdin {
@@ -199,7 +200,7 @@ func (t *Task) checkInputOfDelete(ctx context.Context, agent *client.Agent, in i
 			items = []any{input}
 		}
 		for _, item := range items {
-			if t.addsCondition(item) {
+			if t.mayAddCondition(item) {
 				return t.declared.CheckOption("body", "")
 			}
 			entity, _ := item.(client.Map)
@@ -213,17 +214,21 @@ func (t *Task) checkInputOfDelete(ctx context.Context, agent *client.Agent, in i
 	return nil
 }
 
-// addsCondition reports whether an input has a keyword of the operation with another value than
-// the request has. An input that is not a JSON map counts if its text mentions a keyword.
-func (t *Task) addsCondition(input any) bool {
-	return slices.ContainsFunc(t.declared.keywordNames(), func(name string) bool {
-		m, isMap := input.(client.Map)
-		if !isMap {
-			return strings.Contains(fmt.Sprint(input), name)
+// mayAddCondition reports whether an input may restrict the deletion. It does not if it is empty, or a
+// map with only attributes of the entity's type, and keywords that have the request's values. Anything
+// else could be a misspelled condition.
+func (t *Task) mayAddCondition(input any) bool {
+	m, isMap := input.(client.Map)
+	if text, isText := input.(string); !isMap {
+		return input != nil && (!isText || strings.TrimSpace(text) != "")
+	}
+	attributes := append(attributeNames(cmp.Or(t.opts.Type, m.Text("type"))), "router")
+	return slices.ContainsFunc(m, func(e client.Entry) bool {
+		if !slices.Contains(t.declared.keywordNames(), e.Key) {
+			return !slices.Contains(attributes, e.Key)
 		}
-		value, given := m.Get(name)
-		sent, _ := t.givenKeywords().Get(name)
-		return given && !sameValue(t.keywordSchema(name), value, sent)
+		sent, _ := t.givenKeywords().Get(e.Key)
+		return !sameValue(t.keywordSchema(e.Key), e.Value, sent)
 	})
 }
 
