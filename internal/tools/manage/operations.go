@@ -124,6 +124,7 @@ var table = []*Operation{
 	declareOwn("backup-cancel --name BROKER backupId=ID", "Cancel an unfinished backup. "+backupNeedsOneConnection, "--name broker backupId=ID"),
 
 	declareOwn("get-log [limit=N]", "Print the newest entries of the router's log.", "limit=20").keyword("limit", "N", "number of entries. Defaults to all"),
+	declareOwn("get-lines --type tap --name NAME", "Print the new lines of a tap. Only the connection that has created the tap may do so: use qdstat --tap.", "--type tap --name NAME"),
 	declareOwn("get-routers", "List the brokers of the network with their routers.", ""),
 	declare("get-mgmt-nodes", noWords, agentOptions, "List the management addresses of the network's interior routers.", ""),
 	declare("get-types [--type TYPE]", typeWord, typeOptions, "List the entity types with their base types.", ""),
