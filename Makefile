@@ -160,7 +160,7 @@ test-all: clients lint-tools interop-tools ## run lint and all tests at full siz
 # These packages and their tests share nothing between goroutines, so the race detector would only slow them down.
 SEQUENTIAL := ./router/linkstate ./internal/directory ./amqp/sasl ./amqp/sasl/proof ./broker/queue ./broker/replica ./broker/selector ./config \
   $(addprefix ./internal/,backupfile compare files/format files/textfile base/ordered base/safetext base/spelling queuelink tools/configtext tools/docgen tools/report) \
-  ./internal/clientrule ./internal/departure ./internal/forwardloop ./internal/timing $(addprefix ./broker/internal/,intake payload quota wildcard) ./management/internal/sections \
+  ./internal/clientrule ./internal/departure ./internal/forwardloop ./internal/timing $(addprefix ./broker/internal/,intake payload quota traffic wildcard) ./management/internal/sections \
   ./management/jsontext ./security/internal/crl ./server/internal/handshakes ./server/internal/shared $(filter-out %/budget,$(wildcard ./router/internal/*))
 CONCURRENT = $(call packages,./broker ./server ./router ./broker/store,./...,./tests/% $(SEQUENTIAL))
 

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/traffic"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/problem"
@@ -27,7 +28,35 @@ type history struct {
 	refusal      *refusal        // the latest refusal of a message; nil = none recently
 	failing      *failingMessage // a message that consumers have returned; nil = none recently
 	unsubscribed *unsubscribes   // deletions of one of the topic's durable subscriptions; nil = none recently
-	window       trafficWindow
+	drops        *dropHistory    // nil until node.drops allocates it
+	window       traffic.Window
+}
+
+// A dropHistory counts the dropped messages whose reason no other counter of the node shows.
+type dropHistory struct {
+	discarded                   traffic.Drops
+	missed, presettled, damaged int64
+	window                      traffic.DropWindow
+}
+
+func (n *node) drops() *dropHistory {
+	h := n.history()
+	if h.drops == nil {
+		h.drops = &dropHistory{}
+	}
+	return h.drops
+}
+
+// countDiscard counts a message that is dropped because the queue has no address for the cause c.
+func (n *node) countDiscard(c *cause) {
+	switch d := &n.drops().discarded; c.name {
+	case causeExpired.name:
+		d.Expired++
+	case causeDeliveryLimit.name:
+		d.DeliveryLimit++
+	default:
+		d.Rejected++
+	}
 }
 
 func (n *node) history() *history {
@@ -68,8 +97,14 @@ func (n *node) countRefused(k *core, from *inLink, why *amqp.Error) {
 }
 
 // countMiss counts a published message that the subscription n wanted but did not get, as when it
-// was full.
+// was full, although the publish succeeds.
 func (n *node) countMiss() {
+	n.countRefusedCopy()
+	n.drops().missed++
+}
+
+// countRefusedCopy counts a published message that the subscription n cannot take.
+func (n *node) countRefusedCopy() {
 	n.q.CountRefusal()
 	n.history().missed++
 }
@@ -141,6 +176,16 @@ func (n *node) account(k *core) problem.Account {
 	c[problem.FateUnsettled], c[problem.FateLeaving], c[problem.FateReplaced] = unsettled, leaving+aside, int64(s.Replaced)
 	for reason, count := range s.Dequeued {
 		c[fateOfDequeue[reason]] = int64(count)
+	}
+
+	var d dropHistory
+	if h.drops != nil {
+		d = *h.drops
+	}
+	a.Drops = problem.Drops{
+		problem.DropExpired: d.discarded.Expired, problem.DropRejected: d.discarded.Rejected, problem.DropDeliveryLimit: d.discarded.DeliveryLimit,
+		problem.DropUndeliverable: int64(n.discards.undeliverable), problem.DropRing: c[problem.FateDropped], problem.DropMissed: d.missed,
+		problem.DropPresettled: d.presettled, problem.DropDamaged: d.damaged,
 	}
 	return a
 }

@@ -19,6 +19,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/testkit/damagetest"
 	"qdrouter/internal/testkit/testsize"
 )
@@ -407,6 +408,9 @@ func TestMessagesThatTheStoreLacksDoNotBlockTheQueue(t *testing.T) {
 		until(t, "the other messages", func() bool {
 			q, _ := b.Queue("q")
 			return lost.Load() > 0 && q.Acquired+depth(b, "to")+lost.Load() == 60
+		})
+		until(t, "the count of damaged messages", func() bool {
+			return b.ListOne(broker.AllKinds, "q").Account().Drops[problem.DropDamaged] == lost.Load()
 		})
 	}
 }

@@ -196,6 +196,7 @@ func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c
 		return
 	}
 	if to == "" {
+		n.countDiscard(c)
 		n.removeMessage(k, seq, m.Durable, c.reason)
 		return
 	}

@@ -407,6 +407,7 @@ type presettledLosses struct {
 // add counts a presettled message that n has refused, and logs at most one loss a minute.
 func (p *presettledLosses) add(k *core, n *node, why *amqp.Error) {
 	p.count++
+	n.drops().presettled++
 	if k.elapsed >= p.nextLog {
 		p.nextLog = k.elapsed + 60_000
 		k.logIncident(n, problem.MessagesLost, problem.Warning,

@@ -133,6 +133,9 @@ func (n *node) prefetch(k *core, missing func([]queue.Seq, int) []queue.Seq, loa
 // message.
 func (n *node) restorePayload(k *core, seq queue.Seq, payload []byte) {
 	if payload == nil {
+		if !n.q.Leaving(seq) {
+			n.drops().damaged++
+		}
 		n.removeMessage(k, seq, true, queue.Purged) // the store found it damaged and has quarantined it
 		return
 	}

@@ -74,7 +74,7 @@ func (j *judgement) consumers() {
 	if willing != nil && !working && blamed == 0 && waited >= noticeable {
 		j.withheld(willing, ready, waited)
 	}
-	if waited >= patience && j.recent.sinceDelivery < patience/2 && q.Overtaken() {
+	if waited >= patience && j.recent.SinceDelivery < patience/2 && q.Overtaken() {
 		j.add(problem.Overtaken, "", problem.Info, "The oldest message of the %s has waited for %s, while those of a higher priority go first (priorities %d)",
 			j.label(), ageText(waited), j.d.Priorities)
 	}
@@ -94,7 +94,7 @@ func (l *outLink) selectivity() int {
 func (j *judgement) backlog(ready int64, waited time.Duration) {
 	d, t := j.d, j.recent
 	meant := j.n.history().sent == 0 || d.Ring || d.LastValueKey != "" || d.ExpiryAddress != "" // sent is 0 in dead-letter queues and subscriptions, where a backlog is expected
-	severity := onlyIf(min(waited, t.sinceDelivery) >= oldBacklog && t.sinceOffer < problem.Window, warningUnless(meant))
+	severity := onlyIf(min(waited, t.SinceDelivery) >= oldBacklog && t.SinceOffer < problem.Window, warningUnless(meant))
 	if ready > 0 && severity >= j.least {
 		j.add(problem.NoConsumer, "no-consumer", severity, "The %s has no consumer; it holds %s", j.label(), messages(ready))
 		j.explainCopies()
@@ -160,8 +160,8 @@ func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 		j.advise("start a consumer that does not ask for the distribution mode copy")
 	case j.k.since(l.progressAt) < noticeable:
 	case l.filter != nil:
-		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt), j.recent.sinceDelivery) >= patience
-		orphans := ready < minLosses || j.recent.sinceDelivery+patience < waited // unmatched messages may be harmless, such as replies whose requester has gone
+		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt), j.recent.SinceDelivery) >= patience
+		orphans := ready < minLosses || j.recent.SinceDelivery+patience < waited // unmatched messages may be harmless, such as replies whose requester has gone
 		j.blame(&who, problem.Unmatched, "unmatched", onlyIf(lasted, warningUnless(orphans)), format, j.label(), messages(ready),
 			fmt.Sprintf("no selector matches them, such as %.200q of consumer %s", l.filter.text, who.label()))
 	case l.consumer.HasExclusions():
@@ -174,15 +174,11 @@ func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 }
 
 func (j *judgement) failingMessage() {
-	k, f := j.k, j.n.past.failing
+	k, f := j.k, j.n.recentFailure(j.k)
 	if f == nil {
 		return
 	}
-	m, ok := j.n.q.Get(f.seq)
-	if !ok || k.since(f.last) >= problem.Window {
-		j.n.past.failing = nil
-		return
-	}
+	m, _ := j.n.q.Get(f.seq)
 	switch attempts, looped := max(f.returns, m.DeliveryCount), k.since(f.loop.first); {
 	case attempts < minAttempts:
 	case looped >= time.Second && k.since(f.loop.last) <= time.Second && float64(f.loop.returns) >= minLoopRate*looped.Seconds():

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"qdrouter/address"
+	"qdrouter/broker/internal/traffic"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/problem"
@@ -35,7 +36,7 @@ type judgement struct {
 	n      *node
 	d      *queue.Definition
 	info   QueueInfo
-	recent recentTraffic
+	recent traffic.Recent
 	least  problem.Severity
 	found  []problem.Finding
 	kept   bool // the latest finding was severe enough to be included in the result
@@ -44,11 +45,10 @@ type judgement struct {
 // judge diagnoses a queue or topic, and returns its problems, such as a full queue or a stalled
 // consumer, whose severity is least or higher.
 func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
-	recent := n.recentTraffic(k) // also for a replica, whose promotion must not make old losses recent
 	if n.role != queue.Live || n.isAnchor || n.q.Gone() || n.storeFailed(k) {
 		return nil
 	}
-	j := judgement{k: k, n: n, d: n.q.Definition, info: n.info(k), recent: recent, least: least}
+	j := judgement{k: k, n: n, d: n.q.Definition, info: n.info(k), recent: n.recentTraffic(k), least: least}
 	j.settings()
 	j.delays()
 	full := j.limit()
@@ -56,6 +56,7 @@ func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 		j.refusals(full)
 		j.transactions()
 		j.losses()
+		j.drops()
 		j.deadLetters()
 		j.failingMessage()
 		j.unsubscribes()
@@ -112,11 +113,6 @@ func onlyIf(condition bool, severity problem.Severity) problem.Severity {
 // warningUnless returns Info for a condition that may be intended, and otherwise Warning.
 func warningUnless(meant bool) problem.Severity {
 	return max(problem.Info, onlyIf(!meant, problem.Warning))
-}
-
-// mostOf reports whether part is at least nine tenths of whole.
-func mostOf[T int32 | uint64](part, whole T) bool {
-	return part > 0 && 10*int64(part) >= 9*int64(whole)
 }
 
 func messages[T int | int32 | int64 | uint64](n T) string { return problem.Messages(int64(n)) }
@@ -195,7 +191,7 @@ func (j *judgement) limit() (full bool) {
 			state = "any sender at this site would be paused" + j.endOfPause()
 		}
 		severity = max(onlyIf(paused >= time.Second, problem.Warning), // short pauses are how flow control works
-			onlyIf(min(paused, j.recent.sinceDelivery) >= max(patience, j.n.ackTimeout()), problem.Critical))
+			onlyIf(min(paused, j.recent.SinceDelivery) >= max(patience, j.n.ackTimeout()), problem.Critical))
 	case d.Ring || i.Count == 0:
 		return false
 	case d.MaxCount > 0 && i.Count >= d.MaxCount:
@@ -263,13 +259,10 @@ func (j *judgement) endOfPause() string {
 
 func (j *judgement) refusals(full bool) {
 	h, t := j.n.past, j.recent
-	if h.refusal != nil && j.k.since(h.refusal.last) >= problem.Window {
-		h.refusal = nil
-	}
-	if r := h.refusal; r != nil && !full {
+	if r := h.recentRefusal(j.k); r != nil && !full {
 		code, refused, sent := "", r.count, h.sent-r.sentBefore
-		if mostOf(t.refused, t.offered) {
-			code, refused, sent = "messages-refused", int64(t.refused), int64(t.offered)
+		if traffic.MostOf(t.Refused, t.Offered) {
+			code, refused, sent = "messages-refused", int64(t.Refused), int64(t.Offered)
 		}
 		over := code == "" && j.k.since(r.last) >= patience
 		j.blame(&r.sender, problem.MessagesRefused, code, onlyIf(max(refused, r.count) >= minLosses && j.k.since(r.first) >= patience, warningUnless(over)),
@@ -302,34 +295,34 @@ func (j *judgement) losses() {
 			when = "last"
 		}
 		j.blame(c, kind, code, onlyIf(current >= minLosses, severity), "%d of the %s that %s left the %s %s; %s",
-			count, messages(t.left()), when, j.label(), what, fate)
+			count, messages(t.Left()), when, j.label(), what, fate)
 	}
-	if t.rejected > 0 {
+	if t.Rejected > 0 {
 		who, cause := j.rejecter()
 		severity := max(problem.Warning, onlyIf(d.DeadLetterAddress == "", problem.Critical))
-		report(who, problem.MessagesRejected, "rejected", severity, t.rejected, t.current.rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
+		report(who, problem.MessagesRejected, "rejected", severity, t.Rejected, t.Current.Rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
 	}
-	if t.expired > 0 {
+	if t.Expired > 0 {
 		planned := d.ExpiryAddress != "" || d.SetsTTL() // expiry is intended in a delay queue or a dead-letter queue
-		what, stale := "expired before a consumer received them", min(t.stale, t.expired)
+		what, stale := "expired before a consumer received them", min(t.Stale, t.Expired)
 		if stale > 0 {
 			what += fmt.Sprintf(", and %d had already expired on arrival (absolute-expiry-time)", stale)
 		}
-		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.expired, t.current.expired, what, j.fate("expiryAddress", d.ExpiryAddress))
-		if stale > t.expired/2 {
+		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.Expired, t.Current.Expired, what, j.fate("expiryAddress", d.ExpiryAddress))
+		if stale > t.Expired/2 {
 			j.advise("compare the sender's clock with the router's, and check the expiry time that it sets")
 		}
 	}
-	if t.dropped > 0 {
-		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, t.current.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
+	if t.Displaced > 0 {
+		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.Displaced, t.Current.Displaced, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
 	}
-	if t.lost > 0 {
-		j.add(problem.MessagesLost, "undeliverable", onlyIf(t.current.lost > 0, problem.Critical),
-			"The %s has lost %s because its dead-letter or expiry queue could not take them, or is a topic without a matching subscription", j.label(), messages(t.lost))
+	if t.Lost > 0 {
+		j.add(problem.MessagesLost, "undeliverable", onlyIf(t.Current.Lost > 0, problem.Critical),
+			"The %s has lost %s because its dead-letter or expiry queue could not take them, or is a topic without a matching subscription", j.label(), messages(t.Lost))
 	}
-	if mostOf(t.duplicates, t.offered) {
-		j.add(problem.Duplicates, "duplicates", onlyIf(t.current.duplicates >= minLosses, problem.Warning),
-			"The %s discarded %d of %s as duplicates (duplicateWindow); each message needs its own message-id", j.label(), t.duplicates, messages(t.offered))
+	if traffic.MostOf(t.Duplicates, t.Offered) {
+		j.add(problem.Duplicates, "duplicates", onlyIf(t.Current.Duplicates >= minLosses, problem.Warning),
+			"The %s discarded %d of %s as duplicates (duplicateWindow); each message needs its own message-id", j.label(), t.Duplicates, messages(t.Offered))
 	}
 }
 
@@ -347,7 +340,7 @@ func (j *judgement) rejecter() (*ConsumerInfo, string) {
 		return nil, " by " + j.d.Forward.To + " (forwardTo)"
 	}
 	for l := range j.n.receivers {
-		if c := &l.counts; !l.waypoint && mostOf(c.Rejected, min(c.Rejected+c.Accepted, uint64(j.recent.rejected))) {
+		if c := &l.counts; !l.waypoint && traffic.MostOf(c.Rejected, min(c.Rejected+c.Accepted, uint64(j.recent.Rejected))) {
 			who := l.describe(j.k)
 			return &who, " by consumer " + who.label()
 		}
@@ -359,7 +352,7 @@ func (j *judgement) rejecter() (*ConsumerInfo, string) {
 }
 
 func (j *judgement) fate(setting, to string) string {
-	return problem.DiscardText(setting, to, j.recent.lost > 0)
+	return problem.DiscardText(setting, to, j.recent.Lost > 0)
 }
 
 func (j *judgement) forwarding() {
@@ -385,20 +378,16 @@ func (j *judgement) topic() {
 		j.add(problem.Configuration, "", problem.Warning,
 			"The wildcard %s is not replicated as its template is (generateQueueEvents), so a promotion may lose it", j.d.Name)
 	}
-	if r := j.recent; r.unmatched > 0 && r.unmatched >= r.offered {
-		j.add(problem.Unmatched, "", onlyIf(r.unmatched >= minLosses && r.sinceOffer < problem.Window, problem.Info),
-			"The topic %s has discarded its last %s, which no subscription matched", j.d.Name, messages(r.unmatched))
+	if r := j.recent; r.Unmatched > 0 && r.Unmatched >= r.Offered {
+		j.add(problem.Unmatched, "", onlyIf(r.Unmatched >= minLosses && r.SinceOffer < problem.Window, problem.Info),
+			"The topic %s has discarded its last %s, which no subscription matched", j.d.Name, messages(r.Unmatched))
 	}
 }
 
 // unsubscribes adds a finding for a durable subscription that misses messages because its client
 // keeps deleting it.
 func (j *judgement) unsubscribes() {
-	switch u := j.n.past.unsubscribed; {
-	case u == nil:
-	case j.k.since(u.last) >= problem.Window:
-		j.n.past.unsubscribed = nil
-	case u.count >= minAttempts && u.missed > 0:
+	if u := j.n.past.recentUnsubscribes(j.k); u != nil && u.count >= minAttempts && u.missed > 0 {
 		code := ""
 		if j.k.since(u.last) < patience {
 			code = "unmatched"

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"testing"
 
+	goamqp "github.com/Azure/go-amqp"
+
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/problem"
@@ -46,4 +48,16 @@ func TestJudgingIdleQueuesAllocatesNothing(t *testing.T) {
 	if got := alloctest.Count(5, func() { b.DetectProblems("R", func(problem.Problem) {}) }); got > 50 {
 		t.Errorf("%v allocations for %d queues", got, len(queues))
 	}
+}
+
+func TestRefusedPresettledMessagesAreCountedAsDropped(t *testing.T) {
+	t.Parallel()
+	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxSize: 100})
+	ctx, session := dial(t, addr)
+	sender, err := session.NewSender(ctx, "q", &goamqp.SenderOptions{SettlementMode: goamqp.SenderSettleModeSettled.Ptr()})
+	mustSucceed(t, err)
+	mustSucceed(t, sender.Send(ctx, goamqp.NewMessage(make([]byte, 200)), nil))
+	until(t, "the count", func() bool {
+		return b.ListOne(broker.AllKinds, "q").Account().Drops == problem.Drops{problem.DropPresettled: 1}
+	})
 }

@@ -1,84 +1,79 @@
 package broker
 
 import (
-	"time"
-
+	"qdrouter/broker/internal/traffic"
 	"qdrouter/internal/problem"
 )
 
-// traffic counts a node's arriving and departing messages, to detect systematic losses. Only
-// differences between readings matter, so the counts may wrap.
-type traffic struct {
-	arrivals
-	departures
-}
-
-type arrivals struct{ offered, refused, duplicates, unmatched int32 }
-
-type departures struct{ delivered, rejected, expired, dropped, lost, stale int32 }
-
-func (t traffic) minus(u traffic) traffic {
-	return traffic{arrivals{t.offered - u.offered, t.refused - u.refused, t.duplicates - u.duplicates, t.unmatched - u.unmatched},
-		departures{t.delivered - u.delivered, t.rejected - u.rejected, t.expired - u.expired, t.dropped - u.dropped, t.lost - u.lost, t.stale - u.stale}}
-}
-
-func (d departures) unconsumed() int32 { return d.rejected + d.expired + d.dropped }
-
-func (d departures) left() int32 { return d.delivered + d.unconsumed() }
-
-// A trafficWindow measures a node's traffic since the node was last healthy, separately for
-// arrivals and departures. Either direction is healthy if more than a tenth of its messages between
-// two readings succeed. A window therefore contains almost only failures, and does not empty with
-// time alone.
-type trafficWindow struct {
-	start, seen traffic // the totals at the start of the window, and at the latest reading
-
-	offers, deliveries problem.Watch
-	losses             [5]problem.Watch
-}
-
-// recentTraffic counts a queue's arrivals and departures since it was last healthy, for diagnosing
-// systematic losses. It also has the time since a message was last sent to the queue, and last
-// consumed.
-type recentTraffic struct {
-	traffic
-	current                   traffic // as traffic, but 0 for each kind of loss that has not occurred for problem.Window
-	sinceOffer, sinceDelivery time.Duration
-}
-
-// read returns the traffic since the queue was last healthy, given its totals at the time now. It
-// first restarts the window for arrivals or departures if more than a tenth of those since the last
-// call have succeeded.
-func (w *trafficWindow) read(total traffic, now time.Duration) recentTraffic {
-	t := total.minus(w.seen)
-	w.seen = total
-	if failed := t.refused + t.duplicates + t.unmatched; t.offered > 0 && !mostOf(failed, t.offered) {
-		w.start.arrivals = total.arrivals
-	}
-	if t.delivered > 0 && !mostOf(t.unconsumed(), t.left()) {
-		w.start.departures = total.departures
-	}
-	t = total.minus(w.start)
-	current := t
-	totals := [...]int32{total.rejected, total.expired, total.dropped, total.lost, total.duplicates}
-	for i, count := range [...]*int32{&current.rejected, &current.expired, &current.dropped, &current.lost, &current.duplicates} {
-		if w.losses[i].Unchanged(uint32(totals[i]), now) >= problem.Window {
-			*count = 0
+// endTrafficInterval ends an interval of every node's traffic windows, and forgets the refusals,
+// failing messages and unsubscribes that are over. Only the ticker calls it, so that a diagnosis
+// does not depend on earlier ones (MG 18.14). It includes replicas, whose promotion must not make
+// old losses recent.
+func (k *core) endTrafficInterval(y yielder) {
+	for _, n := range k.nodes {
+		if total, ok := n.totalTraffic(k); ok {
+			h := n.history()
+			recent := h.window.EndInterval(total, k.since(0))
+			if d := h.drops; d != nil {
+				d.window.EndInterval(d.discarded, recent.LeftInInterval)
+			}
 		}
+		if h := n.past; h != nil {
+			h.refusal, h.failing, h.unsubscribed = h.recentRefusal(k), n.recentFailure(k), h.recentUnsubscribes(k)
+		}
+		k.work++
+		y.yieldIfDue()
 	}
-	return recentTraffic{t, current, w.offers.Unchanged(uint32(total.offered), now), w.deliveries.Unchanged(uint32(total.delivered), now)}
 }
 
-func (n *node) recentTraffic(k *core) recentTraffic {
+// recentTraffic returns the node's traffic since it last worked.
+func (n *node) recentTraffic(k *core) traffic.Recent {
+	total, ok := n.totalTraffic(k)
+	if !ok {
+		return traffic.Recent{}
+	}
+	return n.history().window.Read(total, k.since(0))
+}
+
+// totalTraffic returns the node's totals. ok is false if no message was offered to it.
+func (n *node) totalTraffic(k *core) (_ traffic.Counts, ok bool) {
 	a := n.account(k)
 	if a.Offered == 0 {
-		return recentTraffic{}
+		return traffic.Counts{}, false
 	}
 	h, count := n.history(), func(fate int) int32 { return int32(a.Counts[fate]) }
-	return h.window.read(traffic{
-		arrivals{offered: int32(a.Offered) - count(problem.FateArriving) - count(problem.FateUncommitted), // parked and uncommitted messages have no result yet
-			refused: int32(h.refused), duplicates: count(problem.FateDuplicate), unmatched: int32(h.unmatched)},
-		departures{delivered: count(problem.FateDelivered) + count(problem.FateReplaced) + count(problem.FateMoved), rejected: count(problem.FateDeadLettered),
-			expired: count(problem.FateExpired), dropped: count(problem.FateDropped), lost: int32(n.discards.undeliverable), stale: int32(h.stale)},
-	}, k.since(0))
+	return traffic.Counts{
+		Arrivals: traffic.Arrivals{Offered: int32(a.Offered) - count(problem.FateArriving) - count(problem.FateUncommitted), // parked and uncommitted messages have no result yet
+			Refused: int32(h.refused), Duplicates: count(problem.FateDuplicate), Unmatched: int32(h.unmatched)},
+		Departures: traffic.Departures{Delivered: count(problem.FateDelivered) + count(problem.FateReplaced) + count(problem.FateMoved), Rejected: count(problem.FateDeadLettered),
+			Expired: count(problem.FateExpired), Displaced: count(problem.FateDropped), Lost: int32(n.discards.undeliverable), Stale: int32(h.stale)},
+	}, true
+}
+
+// recentRefusal returns the series of refusals, or nil if it has ended.
+func (h *history) recentRefusal(k *core) *refusal {
+	if h.refusal == nil || k.since(h.refusal.last) >= problem.Window {
+		return nil
+	}
+	return h.refusal
+}
+
+// recentUnsubscribes returns the deletions of a durable subscription, or nil if they have ended.
+func (h *history) recentUnsubscribes(k *core) *unsubscribes {
+	if h.unsubscribed == nil || k.since(h.unsubscribed.last) >= problem.Window {
+		return nil
+	}
+	return h.unsubscribed
+}
+
+// recentFailure returns the failing message, or nil if it has left the queue or no longer fails.
+func (n *node) recentFailure(k *core) *failingMessage {
+	f := n.past.failing
+	if f == nil || k.since(f.last) >= problem.Window {
+		return nil
+	}
+	if _, ok := n.q.Get(f.seq); !ok {
+		return nil
+	}
+	return f
 }

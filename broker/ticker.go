@@ -4,16 +4,19 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"qdrouter/broker/internal/traffic"
 )
 
 // tickInterval is the period of the broker's timer checks.
 const tickInterval = 250 * time.Millisecond
 
-// runTicker does the periodic work until the broker closes: heartbeats, timeouts, expiry and disk
-// space checks.
+// runTicker does the periodic work until the broker closes: heartbeats, timeouts, expiry, disk
+// space checks and the intervals of the traffic windows.
 func (b *Broker) runTicker() {
 	t := time.NewTicker(tickInterval)
 	defer t.Stop()
+	intervalEnd := traffic.Interval
 	for {
 		select {
 		case <-b.stop:
@@ -30,6 +33,10 @@ func (b *Broker) runTicker() {
 		k.classifyQueues()
 		k.checkDiskSpace(y)
 		k.checkTimedNodes(y)
+		if now := k.since(0); now >= intervalEnd {
+			intervalEnd = now.Truncate(traffic.Interval) + traffic.Interval
+			k.endTrafficInterval(y)
+		}
 		k.clients.expire(k)
 		k.resume.expireBindings(k)
 		k.resume.expireSenders(k)

@@ -32,6 +32,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 		copies.noteFork(k, matched)
 	}
 	takers, mayWait := matched[:0], in.mayWait
+	var skipped []*node // their copies count as dropped only if the publish succeeds
 	for i, s := range matched {
 		if in.mayWait && (!in.overfills || k.replication.blocks(s)) && t.waitsForWildcard(k, s, &copies) {
 			k.updateCharges(takers)
@@ -64,15 +65,19 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			s.precharge(k, &m)
 			continue
 		}
-		s.countMiss()
+		s.countRefusedCopy()
 		if !s.subscription.mayMiss(k) {
 			k.updateCharges(takers)
 			return quota.MarkTooLarge(e, s.copiesExceedQuota(k, &m, takers))
 		}
+		skipped = append(skipped, s)
 	}
 	if e := t.errFanOut(k, n, in, takers); e != nil {
 		k.updateCharges(takers)
 		return e
+	}
+	for _, s := range skipped {
+		s.drops().missed++
 	}
 	b := k.batchForAll(takers, in.m.Durable)
 	stored := slices.ContainsFunc(takers, func(s *node) bool { return s.stores(&in.m) })

@@ -96,10 +96,11 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 			count, size = count+s.count, size+s.size
 		}
 		if e := n.subscription.errNoSpace(k, &m, count, size, false); e != nil {
-			n.countMiss()
 			if n.subscription.mayMiss(k) {
+				n.countMiss()
 				continue
 			}
+			n.countRefusedCopy()
 			p.n.topic.endPasses(k, p.n) // so that the publisher's next attempt waits
 			return e
 		}

@@ -76,7 +76,7 @@ var queueTypes = []EntityType{
 			{Name: "discardsPurge", Type: Integer, Wire: "ulong", Graph: true, Counter: true,
 				Description: "number of messages purged"},
 			{Name: "deadLettered", Type: Integer, Wire: "ulong", Graph: true, Head: "dead", Format: Grouped, Counter: true,
-				Description: "number of messages that were rejected or reached maxDeliveryAttempts. They were moved to deadLetterAddress, if it is set"},
+				Description: "number of messages that were rejected or reached maxDeliveryAttempts. They were moved to deadLetterAddress, or dropped if it is not set"},
 			{Name: "undeliverable", Type: Integer, Wire: "ulong", Graph: true, Counter: true,
 				Description: "number of messages lost because their deadLetterAddress or expiryAddress could not take them, and they could not wait. The log gives details"},
 			{Name: "deadLettersWaiting", Type: Integer, Wire: "ulong", Graph: true,
@@ -122,7 +122,7 @@ var diagnosisAttributes = []Attribute{
 	{Name: "problems", Type: List, Wire: "list<map>", Nullable: true,
 		Description: "why messages wait or are lost, or null. Each item is a map with kind, severity (which may be normal), code (as in qdstat --why), text and remedy. One that names a client adds router, connectionId and user. A tenant does not see clients outside its address space"},
 	{Name: "account", Type: Map, Wire: "map", Nullable: true,
-		Description: "what has become of the messages: since (the start of the broker), offered, and the counts that add up to it, as in qdstat --why. Counts of 0 are omitted. Null if nothing was offered"},
+		Description: "what has become of the messages: since (the start of the broker), offered, and the counts that add up to it, as in qdstat --why. The map drops counts the dropped messages among them, by reason. Counts of 0 are omitted. Null if nothing was offered"},
 }
 
 // forwardAttributes are those of a queue or declared subscription that forwards.

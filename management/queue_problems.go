@@ -51,6 +51,15 @@ func accountMap(a problem.Account) any {
 			m = append(m, amqp.MapEntry{Key: problem.Fates[fate].Key, Value: n})
 		}
 	}
+	var drops amqp.Map
+	for reason, n := range a.Drops {
+		if n != 0 {
+			drops = append(drops, amqp.MapEntry{Key: problem.DropReasons[reason].Key, Value: n})
+		}
+	}
+	if drops != nil {
+		m = append(m, amqp.MapEntry{Key: "drops", Value: drops})
+	}
 	if a.Offered == 0 && len(m) == 2 {
 		return nil
 	}

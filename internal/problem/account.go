@@ -23,6 +23,7 @@ type Account struct {
 	Since   time.Time // when the counting started; zero = unknown
 	Offered int64     // messages counted on arrival, for comparison with the sum of Counts
 	Counts  [len(Fates)]int64
+	Drops   Drops // the messages among Counts that were dropped
 }
 
 // Unexplained returns the number of offered messages that none of the Counts includes.

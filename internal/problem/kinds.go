@@ -106,6 +106,7 @@ const (
 	MessagesRejected  Kind = "messages-rejected"
 	MessagesExpired   Kind = "messages-expired"
 	MessagesDisplaced Kind = "messages-displaced"
+	QueueDrops        Kind = "queue-drops"
 	Duplicates        Kind = "duplicates"
 	ReleaseLoop       Kind = "release-loop"
 	MessageFails      Kind = "message-fails"
@@ -267,6 +268,8 @@ var Kinds = []Description{
 		Remedy: "unless that is intended, consume sooner, or raise the time to live"},
 	{Kind: MessagesDisplaced, Meaning: "A ring queue drops nearly all its messages", Report: "--why", Doctor: Strict,
 		Remedy: "add consumers, or raise the limit"},
+	{Kind: QueueDrops, Meaning: "A queue keeps dropping at least a tenth of its messages, which expire, are rejected or fail too often", Report: "--why",
+		Remedy: "set an expiryAddress or deadLetterAddress to keep such messages; consume sooner, or see the consumer's log"},
 	{Kind: Duplicates, Meaning: "Nearly all messages of a queue are discarded as duplicates", Report: "--why", Doctor: Strict,
 		Remedy: "give each message its own message-id"},
 	{Kind: ReleaseLoop, Meaning: "Consumers release messages in a loop, and accept none", Report: "--why", Doctor: Strict,

@@ -43,6 +43,7 @@ const (
 	codeOlderRouter     reasonCode = "older-router"
 	codeOtherSite       reasonCode = "other-site"
 	codePathLost        reasonCode = "path-lost"
+	codeQueueDrops      reasonCode = "queue-drops"
 	codeQueueFull       reasonCode = "queue-full"
 	codeRateLimit       reasonCode = "rate-limit"
 	codeRedelivered     reasonCode = "redelivered"
@@ -140,6 +141,7 @@ var reasonCodes = []codeRule{
 	{code: codeNoConsumer, blocks: true, listed: problem.StaleReplyAddress, use: useAsCause},
 	{code: codeRateLimit, blocks: true},
 	{code: codeNoSender, blocks: true},
+	{code: codeQueueDrops}, // drops follow every code that blocks delivery
 
 	// The order and blocks have no effect in the remaining rows: reason.rank gives one rank to all
 	// problems that may be over, and --doctor takes them from the routers' lists instead.

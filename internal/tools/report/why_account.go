@@ -47,14 +47,19 @@ func (a *account) addHosted(h hostedRow) {
 // add adds the value of an attribute account.
 func (a *account) add(value any) {
 	m, _ := value.(client.Map)
-	count := func(key string) int64 {
+	count := func(m client.Map, key string) int64 {
 		v, _ := m.Get(key)
 		n, _ := number(v)
 		return n
 	}
-	a.Offered += count("offered")
+	a.Offered += count(m, "offered")
 	for i, fate := range problem.Fates {
-		a.Counts[i] += count(fate.Key)
+		a.Counts[i] += count(m, fate.Key)
+	}
+	value, _ = m.Get("drops")
+	drops, _ := value.(client.Map)
+	for i, reason := range problem.DropReasons {
+		a.Drops[i] += count(drops, reason.Key)
 	}
 	if since, err := time.Parse(time.RFC3339, m.Text("since")); err == nil && since.After(a.Since) {
 		a.Since = since
@@ -135,6 +140,9 @@ func (d *diagnosis) accountLines() []string {
 			return append(lines, fmt.Sprintf("  %d more; --json lists them.", len(all)-i))
 		}
 		lines = append(lines, "  "+all[i].String()+".")
+		if drops := all[i].Drops.String(); drops != "" {
+			lines = append(lines, "    Dropped: "+drops+".")
+		}
 	}
 	return lines
 }
@@ -148,7 +156,11 @@ func (a *account) jsonObject() client.Map {
 	for i, n := range a.Counts {
 		m = m.With(problem.Fates[i].Key, n)
 	}
-	return m.With("withoutOutcome", max(a.Unexplained(), 0))
+	var drops client.Map
+	for i, n := range a.Drops {
+		drops = drops.With(problem.DropReasons[i].Key, n)
+	}
+	return m.With("withoutOutcome", max(a.Unexplained(), 0)).With("drops", drops)
 }
 
 func (d *diagnosis) accountJSON() any {

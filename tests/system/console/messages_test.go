@@ -85,3 +85,21 @@ func TestConsoleActsOnOneMessage(t *testing.T) {
 	c.confirm("Delete the message", "#27")
 	c.waitFor("the page before the emptied one", `document.querySelectorAll(".message").length == 20`)
 }
+
+// Messages that a queue without a dead-letter queue drops are not shown as dead-lettered.
+func TestConsoleCountsDroppedMessages(t *testing.T) {
+	t.Parallel()
+	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{"A": consoleListener + "queue {\n    name: jobs\n}\n"}})
+	sender := attachSender(n, "A", "shop", "jobs")
+	for range 7 {
+		if err := sender.Send(t.Context(), &amqp.Message{Value: "job"}, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rejectAll(t, attachReceiver(n, "A", "picky", "jobs", 7), 7)
+	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.Nodes["A"].Proc.Port(t, "web")))
+	c.open("queues?queue=jobs")
+	c.waitIn("aside", "Dropped: rejected 7", "Dead-letter queue none")
+	c.waitFor("no other count of those messages", `!/Dead-lettered|Rejected or failed/.test(document.querySelector("aside").innerText)`)
+	c.checkFits()
+}

@@ -34,6 +34,11 @@ import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
  * @property {number} discardsTtl
  * @property {number} discardsOverflow
  * @property {number} discardsRing
+ * @property {number} deadLettered
+ * @property {number} [discardsPurge]
+ * @property {number} [discardsReplaced]
+ * @property {number} [duplicates]
+ * @property {{drops?: Record<string, number>} | null} [account] drops counts the dropped messages by reason
  * @property {number} [defaultTtl]
  * @property {number} [maxTtl]
  * @property {number} [redeliveryDelay]
@@ -82,7 +87,7 @@ export function QueuePage({ queue, store, at, go }) {
       </div>
       <aside>
         ${health.state === "good" && !disagreement && html`<${Verdict} state="good">${health.text}<//>`}
-        <${Facts} of=${statisticsOf(queue, settings)} />
+        <${Facts} of=${statisticsOf(queue, network, settings)} />
         ${settings && html`<h3>Limits and settings</h3>
           <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />
           <${Gauge} label="Size" value=${queue.octets} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${octets} />
@@ -102,9 +107,15 @@ const milliseconds = (ms) => (ms % 1000 ? `${count(ms)} ms` : duration(ms / 1000
 
 /**
  * @param {Queue} queue
+ * @param {Network} network
  * @param {Settings} [settings]
  */
-function statisticsOf(queue, settings) {
+function statisticsOf(queue, network, settings) {
+  // A router forwards a presettled message unsettled, so only the router knows that a refusal has dropped it.
+  const atRouters = (network.problems ?? []).filter((p) => p.kind === "messages-dropped" && p.address === queue.name);
+  const { expired = 0, rejected = 0, deliveryLimit = 0, missed = 0, presettled = 0, damaged = 0 } = settings?.account?.drops ?? {};
+  // The router's other counters include the dropped messages, which have their own rows.
+  const deadLettered = (settings?.deadLettered ?? queue.deadLettered) - rejected - deliveryLimit;
   return [
     ["Topic", queue.topic],
     ["Ready", count(readyOf(queue))],
@@ -114,11 +125,21 @@ function statisticsOf(queue, settings) {
     ["Oldest message", queue.messages ? duration(queue.oldest) : null],
     ["Enqueued", count(queue.enqueued)],
     ["Dequeued", count(queue.dequeued)],
-    ["Dead-lettered", unlessZero(queue.deadLettered)],
+    [settings?.deadLetterAddress ? "Dead-lettered" : "Rejected or failed", unlessZero(deadLettered)],
     ["Lost dead letters", unlessZero(queue.undeliverable)],
-    ["Expired", unlessZero(settings?.discardsTtl)],
-    ["Refused when full", unlessZero(settings?.discardsOverflow)],
+    ["Expired", unlessZero((settings?.discardsTtl ?? 0) - expired)],
+    ["Refused when full", unlessZero((settings?.discardsOverflow ?? 0) - missed)],
     ["Dropped when full", unlessZero(settings?.discardsRing)],
+    ["Dropped: expired", unlessZero(expired)],
+    ["Dropped: rejected", unlessZero(rejected)],
+    ["Dropped: delivery limit", unlessZero(deliveryLimit)],
+    ["Dropped: refused presettled", unlessZero(presettled)],
+    ["Recently dropped by routers", unlessZero(atRouters.reduce((sum, p) => sum + (p.count ?? 1), 0))],
+    ["Dropped: damaged", unlessZero(damaged)],
+    ["Missed publishes", unlessZero(missed)],
+    ["Duplicates discarded", unlessZero(settings?.duplicates)],
+    ["Replaced", unlessZero(settings?.discardsReplaced)],
+    ["Purged", unlessZero(Math.max((settings?.discardsPurge ?? 0) - damaged, 0))],
   ];
 }
 
