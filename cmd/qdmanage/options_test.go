@@ -63,6 +63,8 @@ func TestChangeWithAnUnusedPartIsRefused(t *testing.T) {
 		{"create --type address prefix=p --nmae n", "", 2, "Did you mean --name instead of --nmae?"},
 		{`create --type address prefix=p --body {"priority":1}`, "", 2, "write the attributes as NAME=VALUE, or use --stdin"},
 		{"create --type address prefix=p waypont=true", "", 1, "Did you mean waypoint=VALUE?"},
+		{"create --type address --name a name=b prefix=p", "", 2, "--name and name=VALUE have different values"},
+		{"create --type address type=autoLink prefix=p", "", 2, "--type and type=VALUE have different values"},
 		{"create --type address prefix=p multicast", "", 1, "Unknown attribute 'multicast'"},
 		{"create type=address prefix=p distributon=multicast", "", 1, "Did you mean distribution=VALUE?"},
 		{"create --type address --prefix=p", "", 1, "ValidationError: Unknown attribute '--prefix' for 'org.apache.qpid.dispatch.router.config.address'\nDid you mean prefix=VALUE?\n"},

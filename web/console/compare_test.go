@@ -107,7 +107,7 @@ func TestViewHasWhatDoctorFinds(t *testing.T) {
 
 // verdictsOf publishes a view, and returns its problems, its disputed addresses and its doubts.
 func verdictsOf(t *testing.T, o *observer) string {
-	o.changed = true
+	o.changed, o.rounds = true, discoveryRounds
 	o.publish()
 	var n network
 	if err := json.Unmarshal(o.last.plain, &n); err != nil {
@@ -126,6 +126,15 @@ func verdictsOf(t *testing.T, o *observer) string {
 		all = append(all, "doubt "+text)
 	}
 	return strings.Join(all, "; ")
+}
+
+func TestEdgeRouterThatWasNotYetAskedIsADoubt(t *testing.T) {
+	o := newObserver("A", access.All, nil)
+	addCanned(t, o, "A", "")
+	o.routers["A"].edges = []string{"E"}
+	if got, want := verdictsOf(t, o), "doubt The console is still looking for routers"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }
 
 func TestRouterThatLeftBeforeTheFirstViewIsADoubt(t *testing.T) {

@@ -266,7 +266,11 @@ func (o *observer) publish() {
 	}
 	there := maps.Clone(o.routers)
 	maps.DeleteFunc(there, func(_ string, r *polledRouter) bool { return r.unreachable })
-	n := buildSnapshot(o.self, there, o.seen.update(there, o.discovered(), now), now)
+	isComplete := o.discovered()
+	n := buildSnapshot(o.self, there, o.seen.update(there, isComplete, now), now)
+	if !isComplete {
+		n.Doubts = append(n.Doubts, "The console is still looking for routers")
+	}
 	n.doubtDeparted(o.departed)
 	plain, err := json.Marshal(n)
 	if err != nil {

@@ -130,6 +130,18 @@ func selects(s client.Selector, key, text string) bool {
 	return (key == "type" && sameType(s.Type, text)) || (key == "name" && s.Name == text) || (key == "identity" && s.Identity == text)
 }
 
+// checkSelectingArguments refuses type=TYPE or name=NAME beside an option with another value, if the
+// router would ignore the argument. For the other entity types, the router refuses the request.
+func (t *Task) checkSelectingArguments(attributes client.Map) error {
+	s := t.selectorFor(expandType(attributes))
+	for _, key := range []string{"type", "name"} {
+		if text := attributes.Text(key); text != "" && isLenient(s.Type) && !selects(s, key, text) {
+			return cli.UsageError(fmt.Sprintf("--%s and %[1]s=VALUE have different values", key))
+		}
+	}
+	return nil
+}
+
 // checkArgumentsWithStdin refuses an argument of create or update with --stdin, unless it agrees
 // with the request for every entity on standard input. The argument "-" stands for standard input.
 func (t *Task) checkArgumentsWithStdin(entities []any) error {

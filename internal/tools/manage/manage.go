@@ -294,6 +294,9 @@ func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reade
 		if err != nil {
 			return nil, err
 		}
+		if err := t.checkSelectingArguments(attributes); err != nil {
+			return nil, err
+		}
 		typeName := t.selectorFor(expandType(attributes)).Type
 		if ignored := t.ignoredAttributes(ctx, agent, attributes, typeName); len(ignored) > 0 {
 			return nil, unknownAttribute(ignored[0], cmp.Or(typeName, "entity"))

@@ -57,12 +57,16 @@ var lenientTypes = []string{
 	"router.connection.linkRoute", "connection", "router.link",
 }
 
+func isLenient(typeName string) bool {
+	t := config.TypeByName(typeName)
+	return t != nil && slices.Contains(lenientTypes, t.Name)
+}
+
 // ignoredAttributes returns the names among an entity's attributes that the router would ignore.
 func (t *Task) ignoredAttributes(ctx context.Context, agent *client.Agent, attributes client.Map, typeName string) (names []string) {
 	entityType := config.TypeByName(typeName)
-	isLenient := entityType != nil && slices.Contains(lenientTypes, entityType.Name)
 	for _, e := range attributes {
-		isUnknown := isLenient && e.Key != "" && entityType.Lookup(e.Key) == nil && !slices.Contains(attributeNames(typeName), e.Key) &&
+		isUnknown := isLenient(typeName) && e.Key != "" && entityType.Lookup(e.Key) == nil && !slices.Contains(attributeNames(typeName), e.Key) &&
 			!t.routerHasAttribute(ctx, agent, entityType.LongName, e.Key)
 		if isUnknown || (entityType == nil && unknownOption.MatchString(e.Key)) { // a request without a type may select a lenient one
 			names = append(names, e.Key)
