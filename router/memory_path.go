@@ -41,15 +41,20 @@ func (p *path) isFull(ahead int, now int64) bool {
 	return (p.inFlight > 0 && p.in.hasFullFlight(p.inFlight, ahead, now)) || (p.isLocal && p.hasFullBacklog(ahead, now))
 }
 
-// hasFullOutbox is isFull for messages that their sender's outbox is to keep. An outbox is moving while
-// its queue takes messages from any sender at this router. Messages that are merely on their way to a
-// healthy queue do not make it full, unless they take 1/512 of the memory.
+// hasFullOutbox is isFull for messages that their sender's outbox is to keep. Messages that are
+// merely on their way to a healthy queue do not make it full, unless they take 1/512 of the memory.
 func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	lc, qe := p.in.conn.lock(), p.queue
 	defer lc.unlock()
-	isMoving := len(qe.links) > 0 && now-qe.links[0].entry.movedAt.Load() < queuePatience
 	isBehind := qe.kept.IsHolding() || lc.account.Used.Load()+int64(p.bytes) > lc.r.budget.Share()/16
-	return qe.kept.Len() > 0 && isBehind && isMoving && !lc.isReceiving(now) && lc.r.budget.PausesOutbox(ahead+p.bytes)
+	return qe.kept.Len() > 0 && isBehind && qe.isMoving(now) && !lc.isReceiving(now) && lc.r.budget.PausesOutbox(ahead+p.bytes)
+}
+
+// isMoving reports whether a sender's queue has recently taken a message from any sender at this
+// router. Until it stops, its clients are paused, and their waiting messages are not reclaimed. The
+// sender's connection must be locked.
+func (qe *queueEnd) isMoving(now int64) bool {
+	return len(qe.links) > 0 && now-qe.links[0].entry.movedAt.Load() < queuePatience
 }
 
 // queuePatience is the time in nanoseconds after which a queue that takes no message has stopped. A full

@@ -187,6 +187,9 @@ func (lc *lockedConn) outputSpace(out *outLink) int { return lc.outputLimit(out)
 // presettles, the copy dc is reported as accepted. Otherwise the consumer is watched for an
 // outcome. at is the arrival time, in seconds on the router's clock.
 func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled bool, creditTo creditHold, at uint32, b *batch) {
+	if out.leadsToBroker() {
+		out.brokerLink.entry.noteMoved(b.now)
+	}
 	out.counts.Deliveries++
 	lc.counts.LastDelivery, lc.deliveredAt = b.now, b.now
 	switch {

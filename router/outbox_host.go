@@ -35,6 +35,14 @@ func (h outboxHost) Later(f func()) { h.b.core.postCall(func(*core) { f() }) }
 func (h outboxHost) Repay()         { h.b.client.in.credit.Remove(1) }
 func (h outboxHost) NoteScarcity()  { h.b.client.in.lastQueuedOn.Store(&h.b.client.conn.account) }
 
+func (h outboxHost) IsQueueMoving() bool {
+	qe := h.b.client.queueEnd
+	if route := h.b.anonymous; route != nil {
+		qe = &route.queueEnd
+	}
+	return qe != nil && qe.isMoving(h.b.client.conn.r.now())
+}
+
 func (h outboxHost) WarnOfSplit(to queuelink.Host) {
 	h.b.core.warnOfIrregularity("[C%d][L%d] A transaction at %v has sent a message there whose group belongs to another shard of %q, "+
 		"so the group may be out of order: use a transaction for each group", h.b.client.conn.opts.ID, h.b.client.id, to, h.b.name)
@@ -131,7 +139,6 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 		takeDelivery(k)
 		d = nil
 	}
-	bl.entry.noteMoved(s.work.now)
 	bl.routed++
 	bl.inBatch++
 	bl.out.load.Add(1)

@@ -401,9 +401,6 @@ func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 		return nil
 	}
 	m.via.routed++
-	if lc.r.budget.Tight() {
-		m.via.entry.noteMoved(b.now)
-	}
 	if t != nil || isExternalWork || (m.settled && m.state != nil) {
 		return nil
 	}

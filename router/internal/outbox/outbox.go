@@ -28,6 +28,8 @@ type Host interface {
 	// NoteScarcity notifies the router that the buffer needs memory while the memory budget is
 	// tight.
 	NoteScarcity()
+	// IsQueueMoving reports whether the queue is available and has recently taken a message.
+	IsQueueMoving() bool
 	// Repay cancels one credit. The sender was given it early, through [Result.Credit], so the
 	// message's outcome must not return it again.
 	Repay()
@@ -128,14 +130,14 @@ func (s *Buffer) Close() {
 	s.account.Leave()
 }
 
-// DropCopies frees memory by dropping the content of the messages that are incomplete or whose
-// senders await an outcome. Any of these that wait to be sent are then refused. It returns the
-// bytes of the remaining messages, whose senders await no outcome.
+// DropCopies frees memory by dropping the content of the messages that are incomplete, and of those
+// whose queue has stopped and whose senders await an outcome. Any of these that wait to be sent are
+// then refused. It returns the bytes of the remaining messages.
 func (c *Client) DropCopies() (spared int64) {
 	for s := range c.buffers {
 		s.review()
 		for k := s.first; k != nil; k = k.next {
-			if k.owned && !k.incomplete {
+			if !k.incomplete && (k.owned || s.host.IsQueueMoving()) {
 				spared += int64(k.charged)
 			} else {
 				k.dropContent()

@@ -53,6 +53,7 @@ func newWorld(s Sender) *world {
 func (w *world) Wake()                            { w.woken = true }
 func (*world) Later(f func())                     { f() }
 func (*world) NoteScarcity()                      {}
+func (*world) IsQueueMoving() bool                { return false }
 func (*world) Repay()                             {}
 func (*world) WarnOfSplit(queuelink.Host)         {}
 func (w *world) Choose(queuelink.Host) Link       { return w.link }

@@ -150,6 +150,7 @@ func startSmallRouter(t *Simulation, sections ...string) *Router {
 	r := Standalone(t, sections...)
 	r.Settings = Attributes{"messageMemory": fmt.Sprint(smallMemory)}
 	Start(r)
+	time.Sleep(time.Minute) // a router that has just started considers every address to be moving
 	return r
 }
 
@@ -167,6 +168,23 @@ func TestBurstWaitsForAFullQueue(t *testing.T) {
 			expectArrivals(sink, senders*count)
 		})
 	}
+}
+
+// RT F94a. The queue takes no message for longer than the router leaves memory to a peer without progress.
+func TestBurstWaitsForAQueueThatDrainsInBatches(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const count = 250
+		store := Interior(t, "A", Section("queue", Attributes{"name": "images", "maxCount": 20}))
+		r := Interior(t, "B").Join(store)
+		r.Settings = Attributes{"messageMemory": fmt.Sprint(smallMemory)}
+		Start(store, r)
+		time.Sleep(time.Minute)
+		sink := store.Connect(t).Receiver("images")
+		consumeSteadily(t, sink, 20, 15*time.Second)
+		(&chain{Simulation: t}).sendAtOnce(r, Anonymous, "images", 1, count, 60<<10)
+		sink.Receive(count)
+	})
 }
 
 // The upload's consumer has no backlog that waits for it, so the upload does not keep its client from being paused.
