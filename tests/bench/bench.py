@@ -15,6 +15,7 @@ A row ends with the ratio to the first router named.
 import argparse, http.server, json, os, shlex, shutil, signal, socket, statistics, subprocess, sys, tempfile, threading, time
 
 LOAD = os.path.join(os.path.dirname(os.path.abspath(__file__)), '../../bin/amqpload')
+QDSTAT = os.path.join(os.path.dirname(LOAD), 'qdstat')
 TICK = os.sysconf('SC_CLK_TCK')
 
 
@@ -92,12 +93,14 @@ class Net:
 
 # name: (routers in the chain, address, load arguments, message count); "down" and "up" are messages to an edge
 # router's clients and from them, with an interior router at the other end; "queue" makes the address an
-# embedded queue; "beside" measures while HEAVY loads another address
+# embedded queue; "beside" measures while HEAVY loads another address; "tap" measures while qdstat taps the address q
 HEAVY = '-senders 100 -receivers 100 -size 100 -count 1000000000 -deadline 60s'
 SCENARIOS = {
     'one-unsettled':   (1, 'q', '-senders 1 -receivers 1 -size 100', 400000),
     'one-presettled':  (1, 'q', '-senders 1 -receivers 1 -size 100 -presettled', 400000),
     'one-traced':      (1, 'q', '-senders 1 -receivers 1 -size 100 -traced 1', 400000),
+    'one-tapped':      (1, 'q', 'tap -senders 1 -receivers 1 -size 100', 400000),
+    'one-beside-tap':  (1, 'other', 'tap -senders 1 -receivers 1 -size 100', 400000),
     'one-4x4':         (1, 'q', '-senders 4 -receivers 4 -size 100', 400000),
     'one-1k':          (1, 'q', '-senders 1 -receivers 1 -size 1024', 300000),
     'one-multicast10': (1, 'multicast.q', '-senders 1 -receivers 10 -multicast -size 100', 40000),
@@ -166,8 +169,12 @@ def run(command, name, scale, extra):
     try:
         if way == 'beside':
             heavy = subprocess.Popen([LOAD, *HEAVY.split(), '127.0.0.1:%d' % send, 'q'], stdout=subprocess.DEVNULL)
-        if way in ('beside', 'queue'):
+        if way == 'tap':
+            heavy = subprocess.Popen([QDSTAT, '-b', '127.0.0.1:%d' % send, '--tap', 'q'], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        if way in ('beside', 'queue', 'tap'):
             time.sleep(1)
+        if heavy and heavy.poll() is not None:
+            return {'error': os.path.basename(heavy.args[0]) + ' has ended early'}
         c0 = net.cpu()
         base = net.rss('VmRSS')
         count = max(200, int(count * scale))
