@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/bearer"
+	"qdrouter/internal/queuelink"
 	"qdrouter/internal/tap"
 	"qdrouter/router/internal/gate"
 )
@@ -81,7 +82,7 @@ func (cr *connReader) tapMessage(m *message, legs []leg) {
 }
 
 // tappedName returns the full name of the message's address, or "" if neither its sender nor one of
-// its consumers is a client of this router.
+// its consumers is a client of this router. A broker's answer to a claim reaches no client.
 func (cr *connReader) tappedName(m *message, legs []leg) string {
 	var consumer *outLink
 	for i := range legs {
@@ -92,6 +93,8 @@ func (cr *connReader) tappedName(m *message, legs []leg) string {
 	}
 	switch isSent := cr.servesClients(); {
 	case !isSent && consumer == nil:
+		return ""
+	case m.via != nil && m.via.feedsClient && answersClaim(m.tag):
 		return ""
 	case m.via != nil:
 		return m.via.queue
@@ -105,6 +108,13 @@ func (cr *connReader) tappedName(m *message, legs []leg) string {
 		return consumer.conn.qualify(consumer.source)
 	}
 	return ""
+}
+
+// answersClaim reports whether a broker's delivery tag marks an empty delivery, which answers the
+// router's request to keep a message of a lost link (QUEUE 9.4).
+func answersClaim(tag []byte) bool {
+	mark, _ := queuelink.ParseTag(tag)
+	return mark.Stamp&queuelink.Claimed != 0
 }
 
 // globalName returns the name by which other routers reach a local address of this router.

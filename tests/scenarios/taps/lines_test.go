@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/tap"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -234,5 +235,25 @@ func TestInterruptedTapPrintsTheLinesThatItHolds(t *testing.T) {
 		time.Sleep(300 * time.Millisecond)
 		run.Interrupt()
 		run.Expect(`from=s@`)
+	})
+}
+
+// A broker confirms with an empty delivery that a consumer may keep a message of a lost link.
+func TestResumedConsumerHasNoFurtherLine(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H", QueueSection("queue"))
+		site := Edge(t, "E").Join(hub)
+		Start(hub, site)
+		time.Sleep(5 * time.Second)
+		n := &network{t, hub, site, site}
+		c, run := n.consumer("c", "queue"), n.tap(tap.Selection{Address: "queue"})
+		n.sender("s", "queue").Put(message("1", nil, ""))
+		got := c.Receive(1)
+		time.Sleep(time.Second)
+		t.Network.Reset(simnet.Between("H", "E"))
+		time.Sleep(10 * time.Second)
+		Accept(got...)
+		run.Expect(`enqueue .* id=1 .* accepted`, `dequeue .* to=c@E  id=1 .* none`)
 	})
 }
