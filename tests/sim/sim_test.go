@@ -129,6 +129,7 @@ type run struct {
 	workloads, variations        []string
 	preparations                 []func() // run before the network starts
 	warmUps                      []func() // run when it has converged, before the first fault
+	conclusions                  []func() // run when the applications of the three stages have ended
 	destinations                 []string // as the applications write them
 	queues                       []string // the workloads' queues, which must be empty in the end
 	temporaries                  sync.Map // the replyQueue of each reply address
@@ -173,6 +174,9 @@ func (r *run) execute() {
 	for _, s := range []*stage{&r.sending, &r.forwarding, &r.reading} {
 		s.ending.Store(true)
 		s.apps.Wait()
+	}
+	for _, conclude := range r.conclusions {
+		conclude()
 	}
 	time.Sleep(time.Minute)
 	r.checkInvariants()

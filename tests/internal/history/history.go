@@ -1,7 +1,7 @@
 // Package history records what the applications of a simulated network saw, and checks it against what a queue, a topic and a
 // transaction promise. It knows nothing of routers or of AMQP.
 //
-// Each record is written by one goroutine, and is read only by [History.Check], after the applications have ended.
+// Each record is written by one goroutine, and is read only after the applications have ended.
 package history
 
 import (
@@ -232,6 +232,10 @@ func (h *History) Report(kind Kind, since Time, format string, args ...any) {
 	defer h.mu.Unlock()
 	h.violations = append(h.violations, Violation{Kind: kind, Text: fmt.Sprintf(format, args...), from: since, to: h.Now()})
 }
+
+// Messages returns the sends and the receipts, for a workload that has checks of its own. Their
+// applications must have ended.
+func (h *History) Messages() ([]*Send, []*Receipt) { return h.sends, h.receipts }
 
 // Summary counts the records.
 func (h *History) Summary() string {

@@ -65,6 +65,8 @@ const (
 	Leak                   Kind = "something remains after its client has left"
 	UnlistedFault          Kind = "no router lists a lasting fault"
 	StaleProblem           Kind = "a problem outlasts its cause"
+	FalseTapLine           Kind = "a tap shows a line that is not true"
+	IncompleteTap          Kind = "a tap in a healthy network does not show each delivery once"
 	BrokenInvariant        Kind = "an invariant is broken"
 	ProtocolViolation      Kind = "a router breaks the protocol"
 )
