@@ -96,11 +96,23 @@ func (n *node) countRefused(k *core, from *inLink, why *amqp.Error) {
 	h.refusal.why, h.refusal.sender, h.refusal.last = why.Description, from.describe(k), k.elapsed
 }
 
-// countMiss counts a published message that the subscription n wanted but did not get, as when it
-// was full, although the publish succeeds.
-func (n *node) countMiss() {
+// skippedCopies counts, for each subscription, the copies of published messages that it cannot
+// take. They are dropped only if the publish succeeds. The zero value has none.
+type skippedCopies map[*node]int64
+
+func (s *skippedCopies) add(n *node) {
 	n.countRefusedCopy()
-	n.drops().missed++
+	if *s == nil {
+		*s = skippedCopies{}
+	}
+	(*s)[n]++
+}
+
+// countAsDropped is called once the publish has succeeded.
+func (s skippedCopies) countAsDropped() {
+	for n, count := range s {
+		n.drops().missed += count
+	}
 }
 
 // countRefusedCopy counts a published message that the subscription n cannot take.

@@ -168,6 +168,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 	if len(matched) == 0 {
 		failure = errNoTaker
 	}
+	var skipped skippedCopies
 	taken := false
 	spaceIsFree := true // no copy has yet claimed the quota that the removal of source frees
 	for _, s := range matched {
@@ -184,7 +185,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 			}
 		}
 		if e != nil && !slices.Contains(overfilled, s) {
-			s.countMiss()
+			skipped.add(s)
 			failure = cmp.Or(failure, e)
 			continue
 		}
@@ -202,6 +203,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 	if failure != nil {
 		d.countUndeliverable(k, n, topic.q.Definition.Name, failure)
 	}
+	skipped.countAsDropped()
 	topic.countPublish(len(matched) > 0)
 	b.ops = n.q.Remove(b.ops, seq, c.reason)
 	n.schedule(k)

@@ -14,11 +14,15 @@ func (j *judgement) drops() {
 	if d == nil {
 		return
 	}
-	all := d.window.Read(d.discarded, j.recent.LeftInInterval, true)
-	if !all.Lasts() {
+	all, lasts := d.window.Read(j.k.since(0))
+	if !lasts {
 		return
 	}
-	severity := warningUnless(!d.window.Read(d.discarded, j.recent.LeftInInterval, !j.d.SetsTTL()).Lasts())
+	unplanned := all
+	if j.d.SetsTTL() {
+		unplanned.Expired = 0
+	}
+	severity := warningUnless(!unplanned.IsLarge())
 	if slices.ContainsFunc(j.found, func(f problem.Finding) bool {
 		return (f.Kind == problem.MessagesRejected || f.Kind == problem.MessagesExpired) && f.Severity >= severity
 	}) {

@@ -13,9 +13,9 @@ func (k *core) endTrafficInterval(y yielder) {
 	for _, n := range k.nodes {
 		if total, ok := n.totalTraffic(k); ok {
 			h := n.history()
-			recent := h.window.EndInterval(total, k.since(0))
+			left := h.window.EndInterval(total, k.since(0))
 			if d := h.drops; d != nil {
-				d.window.EndInterval(d.discarded, recent.LeftInInterval)
+				d.window.EndInterval(d.discarded, left, k.since(0))
 			}
 		}
 		if h := n.past; h != nil {

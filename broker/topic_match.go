@@ -177,7 +177,8 @@ func unknownPayer(s *queue.Subscription) string {
 func recordMisses(k *core, misses []miss) {
 	for _, m := range misses {
 		s := m.n.subscription
-		m.n.countMiss()
+		m.n.countRefusedCopy()
+		m.n.drops().missed++
 		s.missed = m.why
 		m.n.schedule(k)
 		if k.elapsed >= s.topic.nextMissLog {

@@ -32,7 +32,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 		copies.noteFork(k, matched)
 	}
 	takers, mayWait := matched[:0], in.mayWait
-	var skipped []*node // their copies count as dropped only if the publish succeeds
+	var skipped skippedCopies
 	for i, s := range matched {
 		if in.mayWait && (!in.overfills || k.replication.blocks(s)) && t.waitsForWildcard(k, s, &copies) {
 			k.updateCharges(takers)
@@ -65,20 +65,17 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			s.precharge(k, &m)
 			continue
 		}
-		s.countRefusedCopy()
+		skipped.add(s)
 		if !s.subscription.mayMiss(k) {
 			k.updateCharges(takers)
 			return quota.MarkTooLarge(e, s.copiesExceedQuota(k, &m, takers))
 		}
-		skipped = append(skipped, s)
 	}
 	if e := t.errFanOut(k, n, in, takers); e != nil {
 		k.updateCharges(takers)
 		return e
 	}
-	for _, s := range skipped {
-		s.drops().missed++
-	}
+	skipped.countAsDropped()
 	b := k.batchForAll(takers, in.m.Durable)
 	stored := slices.ContainsFunc(takers, func(s *node) bool { return s.stores(&in.m) })
 	if in.resent && !stored {

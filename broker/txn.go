@@ -32,6 +32,7 @@ type txn struct {
 	messages  []*txnMessage
 	published []*txnMessage // the messages before their expansion into subscription copies; nil if none went to a topic
 	missed    []miss        // the subscriptions whose selectors exceeded their budget in fanOut
+	skipped   skippedCopies
 	queues    map[*node]*txnQueue
 	acks      map[deliveryKey]txnAck // the consumers' outcomes in the transaction; nil once discharge has taken them
 	size      int64                  // the transaction's memory in bytes, which is charged to payer

@@ -96,11 +96,10 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 			count, size = count+s.count, size+s.size
 		}
 		if e := n.subscription.errNoSpace(k, &m, count, size, false); e != nil {
+			t.skipped.add(n)
 			if n.subscription.mayMiss(k) {
-				n.countMiss()
 				continue
 			}
-			n.countRefusedCopy()
 			p.n.topic.endPasses(k, p.n) // so that the publisher's next attempt waits
 			return e
 		}
@@ -136,7 +135,7 @@ func (t *txn) dropLostCopies(k *core) {
 		}
 		if own := n.subscription; (own.topic.node != nil || own.audience.wildcard != nil) && (n.q.Gone() || n.subscription.mayMiss(k)) {
 			for range s.count {
-				n.countMiss()
+				t.skipped.add(n)
 			}
 			lost[n], s.count, s.size = true, 0, 0
 		}
@@ -151,6 +150,7 @@ func (t *txn) dropLostCopies(k *core) {
 func (t *txn) countCommitted(k *core) {
 	t.countOutcome(true)
 	recordMisses(k, t.missed)
+	t.skipped.countAsDropped()
 	for _, p := range t.published {
 		if p.n.topic != nil {
 			p.n.countPublish(p.matched)
@@ -200,7 +200,7 @@ func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 		s := t.queues[p.n]
 		s.count--
 		s.size = s.size - int64(p.m.Size)
-		p.n.countMiss()
+		t.skipped.add(p.n)
 		return true
 	})
 	slices.Reverse(t.messages)

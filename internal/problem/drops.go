@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Drops counts, by reason, the messages that a queue or topic has dropped: no consumer and no other
-// queue has got them, and their sender was not notified.
+// Drops counts, by reason, the messages that a queue or topic has dropped without notifying
+// their sender (MG 18.15).
 type Drops [len(DropReasons)]int64
 
 // The indexes of DropReasons and Drops.
@@ -26,10 +26,10 @@ const (
 var DropReasons = [...]struct{ Key, Words string }{
 	DropExpired:       {"expired", "expired without an expiryAddress"},
 	DropRejected:      {"rejected", "rejected without a deadLetterAddress"},
-	DropDeliveryLimit: {"deliveryLimit", "at maxDeliveryAttempts without a deadLetterAddress"},
+	DropDeliveryLimit: {"deliveryLimit", "reached maxDeliveryAttempts without a deadLetterAddress"},
 	DropUndeliverable: {"undeliverable", "not taken by the dead-letter or expiry queue"},
 	DropRing:          {"ring", "displaced by newer ones (limitPolicy ring)"},
-	DropMissed:        {"missed", "missed by the subscription, as when it is full"},
+	DropMissed:        {"missed", "not enqueued, for example because the subscription was full"},
 	DropPresettled:    {"presettled", "sent presettled and refused"},
 	DropDamaged:       {"damaged", "damaged or missing in the store"},
 }

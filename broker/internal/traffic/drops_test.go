@@ -3,40 +3,43 @@ package traffic
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
-func TestALargeShareOfDropsLastsIfItRecursWithinFiveMinutes(t *testing.T) {
+// MG 18.15
+func TestALargeShareOfDropsLastsUntilTheQueueRecovers(t *testing.T) {
 	t.Parallel()
-	times := func(n int, s step) []step { return slices.Repeat([]step{s}, n) }
+	times := func(n int, steps ...step) []step { return slices.Repeat(steps, n) }
+	idle := func(d time.Duration) []step { return times(int(d/Interval), step{}) }
+	half := times(3, step{10, 10})
 	for name, c := range map[string]struct {
-		steps        []step // the last interval is unfinished
-		dropped      int64
-		large, lasts bool
+		steps   []step
+		dropped int64
+		lasts   bool
 	}{
-		"half":                {times(3, step{10, 10}), 30, true, true},
-		"a tenth":             {times(5, step{9, 1}), 5, true, true},
-		"less than a tenth":   {times(5, step{91, 9}), 45, false, false},
-		"a few":               {times(4, step{0, 1}), 4, false, false},
-		"one burst":           {[]step{{0, 100}, {0, 100}, {10, 0}}, 200, true, false},
-		"after a good month":  {append(times(30, step{1e9, 0}), times(3, step{2, 2})...), 6, true, true},
-		"slow queue":          {slices.Repeat([]step{{0, 1}, {}, {1, 0}, {}}, 5), 5, true, true},
-		"only five minutes":   {times(100, step{1, 1}), 21, true, true},
-		"repaired and busy":   {append(times(3, step{10, 10}), step{300, 0}), 30, false, false},
-		"repaired, then idle": {append(times(3, step{10, 10}), times(21, step{})...), 0, false, false},
+		"half":                 {half, 30, true},
+		"a tenth":              {times(5, step{9, 1}), 5, true},
+		"less than a tenth":    {times(5, step{91, 9}), 0, false},
+		"a few":                {times(4, step{0, 1}), 4, false},
+		"one burst":            {times(2, step{0, 100}), 200, false},
+		"after a good month":   {slices.Concat(times(30, step{1e9, 0}), times(3, step{2, 2})), 6, true},
+		"slow queue":           {times(5, step{0, 1}, step{}, step{1, 0}, step{}), 5, true},
+		"slow and mostly well": {times(5, step{0, 1}, step{15, 0}), 5, false},
+		"hourly job":           {times(3, append(idle(time.Hour), step{100, 100})...), 300, true},
+		"repaired":             {slices.Concat(half, times(2, step{10, 0})), 0, false},
+		"repaired and busy":    {slices.Concat(half, times(1, step{300, 2})), 0, false},
+		"separate bursts":      {times(3, step{100, 0}, step{0, 100}), 100, false},
+		"idle since":           {slices.Concat(half, idle(15*time.Minute)), 30, false},
 	} {
 		var w DropWindow
 		var total Drops
-		var got, unexpired Share
+		var now time.Duration
 		for _, s := range c.steps {
-			total.Expired += int64(s[1])
-			got, unexpired = w.Read(total, s[0]+s[1], true), w.Read(total, s[0]+s[1], false)
-			w.EndInterval(total, s[0]+s[1])
+			total.Expired, now = total.Expired+int64(s[1]), now+Interval
+			w.EndInterval(total, s[0]+s[1], now)
 		}
-		if got.Sum() != c.dropped || got.IsLarge() != c.large || got.Lasts() != c.lasts || unexpired.Sum() != 0 {
-			t.Errorf("%s: %+v, and %+v without expiry, want %d dropped, large %v and lasting %v", name, got, unexpired, c.dropped, c.large, c.lasts)
-		}
-		if c.dropped == 0 && w.intervals != nil {
-			t.Errorf("%s: the window keeps %v without a drop", name, w.intervals)
+		if got, lasts := w.Read(now); got.Sum() != c.dropped || lasts != c.lasts {
+			t.Errorf("%s: %+v and lasting %v, want %d dropped and lasting %v", name, got, lasts, c.dropped, c.lasts)
 		}
 	}
 }

@@ -58,14 +58,15 @@ type Window struct {
 type Recent struct {
 	Counts
 	Current                   Counts // as Counts, but 0 for each kind of loss that has not occurred for problem.Window
-	LeftInInterval            int32  // the messages that have left the queue in the unfinished interval
 	SinceOffer, SinceDelivery time.Duration
 }
 
-// EndInterval ends an interval at the time now, given the totals. It returns the window's traffic.
-func (w *Window) EndInterval(total Counts, now time.Duration) Recent {
-	w.in, w.out = tally{}, tally{}
-	return w.advance(total, now)
+// EndInterval ends an interval at the time now, given the totals. It returns how many messages
+// have left the queue in that interval.
+func (w *Window) EndInterval(total Counts, now time.Duration) (left int32) {
+	w.in, w.out, left = tally{}, tally{}, total.minus(w.ended).Left()
+	w.advance(total, now)
+	return left
 }
 
 // Read returns the window's traffic at the time now, given the totals. It judges the unfinished
@@ -84,7 +85,7 @@ func (w *Window) advance(total Counts, now time.Duration) Recent {
 	if w.out.works(t.Left()-t.Delivered, t.Left()) {
 		w.start.Departures, w.out = total.Departures, tally{}
 	}
-	r := Recent{Counts: total.minus(w.start), LeftInInterval: t.Left(),
+	r := Recent{Counts: total.minus(w.start),
 		SinceOffer: w.offers.Unchanged(uint32(total.Offered), now), SinceDelivery: w.deliveries.Unchanged(uint32(total.Delivered), now)}
 	r.Current = r.Counts
 	c, totals := &r.Current, [...]int32{total.Rejected, total.Expired, total.Displaced, total.Lost, total.Duplicates}

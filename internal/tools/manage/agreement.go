@@ -234,10 +234,10 @@ func (t *Task) mayAddCondition(input any) bool {
 	if text, isText := input.(string); !isMap {
 		return input != nil && (!isText || strings.TrimSpace(text) != "")
 	}
-	attributes := append(attributeNames(cmp.Or(t.opts.Type, m.Text("type"))), "router")
+	typeName := cmp.Or(t.opts.Type, m.Text("type"))
 	return slices.ContainsFunc(m, func(e client.Entry) bool {
 		if !slices.Contains(t.declared.keywordNames(), e.Key) {
-			return !slices.Contains(attributes, e.Key)
+			return e.Key != "router" && !hasAttribute(typeName, e.Key)
 		}
 		sent, _ := t.givenKeywords().Get(e.Key)
 		return !sameValue(t.keywordSchema(e.Key), e.Value, sent)

@@ -23,19 +23,29 @@ func didYouMean(typed string, names []string) string {
 	return ""
 }
 
-// attributeNames returns the current names of a type's attributes, or those of all types if the
-// schema has no such type.
-func attributeNames(typeName string) (names []string) {
+// attributesOf returns a type's attributes, or those of all types if the schema has no such type.
+func attributesOf(typeName string) (all []config.Attribute) {
 	types := config.Types()
 	if t := config.TypeByName(typeName); t != nil {
 		types = []*config.EntityType{t}
 	}
 	for _, t := range types {
-		for _, a := range slices.Concat(t.AllAttributes(), t.Unlisted) {
-			names = append(names, a.Name)
-		}
+		all = slices.Concat(all, t.AllAttributes(), t.Unlisted)
+	}
+	return all
+}
+
+// attributeNames returns the current names of attributesOf.
+func attributeNames(typeName string) (names []string) {
+	for _, a := range attributesOf(typeName) {
+		names = append(names, a.Name)
 	}
 	return names
+}
+
+// hasAttribute reports whether name is the current or the deprecated name of one of attributesOf.
+func hasAttribute(typeName, name string) bool {
+	return name != "" && slices.ContainsFunc(attributesOf(typeName), func(a config.Attribute) bool { return a.Name == name || a.DeprecationName == name })
 }
 
 // An unknownAttributeError is 1.19's ValidationError for an attribute that a type does not have.
@@ -66,7 +76,7 @@ func isLenient(typeName string) bool {
 func (t *Task) ignoredAttributes(ctx context.Context, agent *client.Agent, attributes client.Map, typeName string) (names []string) {
 	entityType := config.TypeByName(typeName)
 	for _, e := range attributes {
-		isUnknown := isLenient(typeName) && e.Key != "" && entityType.Lookup(e.Key) == nil && !slices.Contains(attributeNames(typeName), e.Key) &&
+		isUnknown := isLenient(typeName) && e.Key != "" && !hasAttribute(typeName, e.Key) &&
 			!t.routerHasAttribute(ctx, agent, entityType.LongName, e.Key)
 		if isUnknown || (entityType == nil && unknownOption.MatchString(e.Key)) { // a request without a type may select a lenient one
 			names = append(names, e.Key)

@@ -139,9 +139,9 @@ var reasonCodes = []codeRule{
 	{code: codeVolatile},
 	{code: codeNoSubscription, blocks: true},
 	{code: codeNoConsumer, blocks: true, listed: problem.StaleReplyAddress, use: useAsCause},
+	{code: codeQueueDrops},
 	{code: codeRateLimit, blocks: true},
 	{code: codeNoSender, blocks: true},
-	{code: codeQueueDrops}, // drops follow every code that blocks delivery
 
 	// The order and blocks have no effect in the remaining rows: reason.rank gives one rank to all
 	// problems that may be over, and --doctor takes them from the routers' lists instead.

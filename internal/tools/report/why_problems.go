@@ -97,7 +97,7 @@ func (d *diagnosis) addListed() {
 		r := reason{code: code, text: p.Text, router: p.Router, severity: severityNormal,
 			next: step{advice: escapeInvisible(p.Remedy)}, mayBeOver: use != useAsCause}
 		if p.Kind == problem.MessagesDropped && p.Count > 1 { // the queue's account lacks the router's drops
-			r.text += fmt.Sprintf("; the router has dropped %d", p.Count)
+			r.text += fmt.Sprintf("; this has happened %d times", p.Count)
 		}
 		if use == useAsNote || (r.mayBeOver && !p.Last.IsZero() && d.net.opts.Now().Sub(p.Last) > time.Minute) {
 			d.notes = append(d.notes, strings.TrimSuffix(r.sentence(), "."))

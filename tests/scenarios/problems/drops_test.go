@@ -43,14 +43,14 @@ func TestPartialLossIsCountedAndWarnsUnlessIntended(t *testing.T) {
 	}{
 		"expired":        {QueueSection("x"), expire, leads, "12 expired without an expiryAddress", warns},
 		"rejected":       {QueueSection("x"), settle(StateRejected), leads, "12 rejected without a deadLetterAddress", warns},
-		"delivery limit": {queue(Attributes{"maxDeliveryAttempts": 1}), settle(StateFailed), leads, "12 at maxDeliveryAttempts", warns},
+		"delivery limit": {queue(Attributes{"maxDeliveryAttempts": 1}), settle(StateFailed), leads, "12 reached maxDeliveryAttempts", warns},
 		"queue's TTL":    {queue(Attributes{"maxTtl": 60000}), expire, leads, "12 expired", "no router lists"},
 		"dead-lettered":  {queue(Attributes{"deadLetterAddress": "dead"}) + QueueSection("dead"), settle(StateRejected), "not blocked", "", "no router lists"},
 		"ring":           {queue(Attributes{"maxCount": 1, "limitPolicy": "ring"}), overflow, "", "12 displaced by newer ones", "no router lists"},
 		"drop topic": {Section("topic", Attributes{"name": "x", "maxCount": 1, "slowSubscriberPolicy": "drop"}), overflow,
-			"", "12 missed by the subscription", "no router lists"},
+			"", "12 not enqueued", "no router lists"},
 		"presettled": {queue(Attributes{"maxSize": 4000}), func(s *Sender, _ *Receiver) { s.Send(Text(LargeBody(6000)), Presettled) },
-			"^x: .* no space .* the router has dropped 12", "", "^FAIL .* dropped: .*12 times"},
+			"^x: .* no space .* this has happened 12 times", "", "^FAIL .* dropped: .*12 times"},
 		"undeliverable": {queue(Attributes{"deadLetterAddress": "dead"}) + Section("topic", Attributes{"name": "dead"}), settle(StateRejected),
 			"", "12 not taken by the dead-letter", "(?m)^warn .* a message is lost"},
 	} {
@@ -64,6 +64,7 @@ func TestPartialLossIsCountedAndWarnsUnlessIntended(t *testing.T) {
 				time.Sleep(time.Second)
 				settle(amqp.StateAccepted)(sender, consumer)
 			}
+			time.Sleep(15 * time.Second) // the warning has the figures of the intervals that have ended
 			if c.dropped == "" {
 				t.ExpectReport(r, "x", c.why, "Dropped")
 			} else {
@@ -71,7 +72,7 @@ func TestPartialLossIsCountedAndWarnsUnlessIntended(t *testing.T) {
 			}
 			t.ExpectReport(r, "doctor", c.doctor, "FAIL +Address x")
 			if c.doctor == warns {
-				time.Sleep(6 * time.Minute)
+				time.Sleep(16 * time.Minute)
 				t.ExpectReport(r, "doctor", "no router lists", "has dropped")
 			}
 		})
