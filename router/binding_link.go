@@ -82,7 +82,7 @@ func (qb *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	if host.IsExternal() {
 		cost = qb.costOfPath(host)
 	}
-	bl := &brokerLink{brokerFlow: brokerFlow{queueHost: host, queue: qb.name, cost: cost, entry: qb.entry}, binding: qb}
+	bl := &brokerLink{brokerFlow: brokerFlow{queueHost: host, queue: qb.name, cost: cost, entry: qb.entry, begunAt: qb.client.conn.r.now()}, binding: qb}
 	bl.creates = to.opts.Broker != "" && queuelink.IsTemporary(qb.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	bl.private, bl.feedsClient = host.IsExternal(), qb.Kind != bindstate.Relay && !qb.isSender()
 	if qb.Kind != bindstate.Relay && !bl.private {

@@ -212,16 +212,16 @@ func (in *inLink) congested() bool {
 	}
 	if a := in.addr.Load(); a != nil {
 		if f := a.fwd.Load(); f.exchange == nil {
-			return f.congested()
+			return f.congested(in)
 		}
 	}
 	last := in.lastQueuedOn.Load()
 	return last != nil && last.OverShare()
 }
 
-// congested reports whether every destination has a large backlog. It samples at most
+// congested reports whether every destination has a large backlog for the sender in. It samples at most
 // maxComparedLinks local consumers.
-func (f *forwarding) congested() bool {
+func (f *forwarding) congested(in *inLink) bool {
 	if len(f.subs) > 0 {
 		return false
 	}
@@ -229,7 +229,7 @@ func (f *forwarding) congested() bool {
 	if n := f.outs.len(); n > 0 {
 		first := rand.IntN(n)
 		for i := range min(n, maxComparedLinks) {
-			if !f.outs.at((first + i) % n).conn.account.OverShare() {
+			if !f.outs.at((first + i) % n).conn.isCongestedFor(in) {
 				return false
 			}
 		}
@@ -237,7 +237,7 @@ func (f *forwarding) congested() bool {
 	}
 	for _, n := range f.remotes {
 		if via := n.route.Load().via; via != nil {
-			if !via.c.account.OverShare() {
+			if !via.c.isCongestedFor(in) {
 				return false
 			}
 			some = true

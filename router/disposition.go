@@ -225,6 +225,9 @@ func (lc *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	if a := run.out.addr; a != nil && lc.servesClients() {
 		addOutcomes(&a.Outcomes, run.code, run.n)
 	}
+	if run.out.leadsToBroker() && run.code == amqp.CodeAccepted {
+		run.out.brokerLink.entry.noteMoved(lc.r.now())
+	}
 	lc.markIfIdle(run.out)
 }
 

@@ -47,14 +47,18 @@ func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	lc, qe := p.in.conn.lock(), p.queue
 	defer lc.unlock()
 	isBehind := qe.kept.IsHolding() || lc.account.Used.Load()+int64(p.bytes) > lc.r.budget.Share()/16
-	return qe.kept.Len() > 0 && isBehind && qe.isMoving(now) && !lc.isReceiving(now) && lc.r.budget.PausesOutbox(ahead+p.bytes)
+	return qe.kept.Len() > 0 && isBehind && qe.isMoving(now) && !lc.isReceiving(now) && lc.account.PausesOutbox(ahead, p.bytes)
 }
 
-// isMoving reports whether a sender's queue has recently taken a message from any sender at this
-// router. Until it stops, its clients are paused, and their waiting messages are not reclaimed. The
-// sender's connection must be locked.
+// isMoving reports whether a sender's queue has recently been sent a message by this router or accepted
+// one, or has only just been reached. Until it stops, its clients are paused, and their waiting messages
+// are not reclaimed. Movement says nothing about the one shard that a group needs. The sender's
+// connection must be locked.
 func (qe *queueEnd) isMoving(now int64) bool {
-	return len(qe.links) > 0 && now-qe.links[0].entry.movedAt.Load() < queuePatience
+	if len(qe.links) == 0 || qe.kept.NeedsSpecificShards() {
+		return false
+	}
+	return now-max(qe.links[0].entry.movedAt.Load(), qe.links[0].begunAt) < queuePatience
 }
 
 // queuePatience is the time in nanoseconds after which a queue that takes no message has stopped. A full

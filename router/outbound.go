@@ -284,6 +284,7 @@ func (lc *lockedConn) chargeQueued(out *outLink, n int) {
 	out.queuedBytes += n
 	if out.backlog != nil {
 		out.backlog.Used.Add(int64(n))
+		lc.inBacklogs.Add(int64(n))
 	}
 	lc.account.Charge(n)
 }

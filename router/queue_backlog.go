@@ -38,6 +38,12 @@ type backlog struct {
 	links int
 }
 
+// isCongestedFor reports whether the connection holds more than its share of a tight budget. The
+// messages that wait for queues count only for a sender to a queue, because no other waits behind them.
+func (c *Conn) isCongestedFor(in *inLink) bool {
+	return c.account.OverShare() && (in.usesQueue() || c.account.Used.Load()-c.inBacklogs.Load() > c.r.budget.Share())
+}
+
 // joinBacklog makes the messages that wait on a sender's link to a broker count towards the total
 // of owner, a tenant or user. The link's queue must be empty.
 func (lc *lockedConn) joinBacklog(out *outLink, owner string) {

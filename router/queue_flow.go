@@ -68,6 +68,7 @@ type brokerFlow struct {
 	queueHost queuelink.Host
 	queue     string
 	cost      int32         // the cost of the route to queueHost
+	begunAt   int64         // when the router attached the link, on its clock
 	entry     *addressEntry // counts the deliveries; nil for a relayed control link
 	in        *inLink
 	out       *outLink

@@ -36,5 +36,14 @@ func (a *Account) Pauses(isHeavy bool, n int) bool {
 }
 
 // PausesOutbox reports whether a client must not be read before n more bytes are kept for a queue that
-// is taking messages (QUEUE 9.3). The level lies two shares below the one at which [Account.Fits] can fail.
-func (b *Budget) PausesOutbox(n int) bool { return b.Used.Load()+int64(n) > b.Limit.Load()/16*11 }
+// is taking messages (QUEUE 9.3), if other clients add ahead bytes first. A slow queue holds these bytes
+// for long, so a client above its share leaves the budget [Budget.HalfFree] for the copies of other
+// clients. For any other client, the level lies two shares below the one at which [Account.Fits] can fail.
+func (a *Account) PausesOutbox(ahead, n int) bool {
+	b := a.Budget
+	level := b.Limit.Load() / 16 * 11
+	if a.Used.Load()+int64(n) > b.Share() {
+		level = b.Limit.Load() / 16 * 7
+	}
+	return b.Used.Load()+int64(ahead+n) > level
+}

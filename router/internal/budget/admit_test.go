@@ -73,7 +73,7 @@ func TestSendersArePausedBeforeTheirMessagesAreRefused(t *testing.T) {
 			backlog.Join("tenant")
 			backlog.Charge(own)
 			others.Charge(all - own)
-			if keeps := backlog.Fits(100) && backlog.MayOwnMore(); !keeps && !b.PausesOutbox(100) {
+			if keeps := backlog.Fits(100) && backlog.MayOwnMore(); !keeps && !backlog.PausesOutbox(0, 100) {
 				t.Fatalf("with %d of %d bytes, a sender continues although its outbox is full", own, all)
 			}
 			if !backlog.Admits(100+int(b.Share()), true) && !(backlog.Pauses(true, 100) && backlog.Pauses(false, 100)) {
