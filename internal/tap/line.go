@@ -137,5 +137,27 @@ func structuredText(value []byte) string {
 	if err != nil {
 		return "(a large or invalid structured body)"
 	}
-	return Cut(fmt.Sprint(v))
+	return Cut(notation(v))
+}
+
+// notation writes a decoded value much as JSON does.
+func notation(v any) string {
+	var parts []string
+	switch v := v.(type) {
+	case nil:
+		return "null"
+	case string, []byte, amqp.Symbol:
+		return fmt.Sprintf("%q", v)
+	case amqp.List:
+		for _, item := range v {
+			parts = append(parts, notation(item))
+		}
+		return "[" + strings.Join(parts, ", ") + "]"
+	case amqp.Map:
+		for _, e := range v {
+			parts = append(parts, notation(e.Key)+": "+notation(e.Value))
+		}
+		return "{" + strings.Join(parts, ", ") + "}"
+	}
+	return fmt.Sprint(v)
 }

@@ -86,7 +86,8 @@ func TestBodyIsCut(t *testing.T) {
 	for _, c := range []struct {
 		body any
 		want string
-	}{{"short", "short"}, {[]byte("a\xff"), "a\ufffd"}, {long, long[:maxField] + "..."}, {amqp.List{int32(1), "two"}, "[1 two]"}} {
+	}{{"short", "short"}, {[]byte("a\xff"), "a\ufffd"}, {long, long[:maxField] + "..."},
+		{amqp.Map{{Key: "a", Value: amqp.List{int32(1), "two", nil}}}, `{"a": [1, "two", null]}`}} {
 		message := (&amqp.Message{Properties: &amqp.Properties{MessageID: "1"}, Body: c.body}).Append(nil)
 		var l Line
 		if l.Describe(message, true, true); l.Body != c.want || l.MessageID != "1" {

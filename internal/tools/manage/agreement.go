@@ -130,13 +130,14 @@ func selects(s client.Selector, key, text string) bool {
 	return (key == "type" && sameType(s.Type, text)) || (key == "name" && s.Name == text) || (key == "identity" && s.Identity == text)
 }
 
-// checkSelectingArguments refuses type=TYPE or name=NAME beside an option with another value, if the
-// router would ignore the argument. For the other entity types, the router refuses the request.
+// checkSelectingArguments refuses an argument that selects the entity, such as name=NAME, beside an
+// option with another value, as routers do for some types. Only a lenient type would ignore a name.
 func (t *Task) checkSelectingArguments(attributes client.Map) error {
 	s := t.selectorFor(expandType(attributes))
-	for _, key := range []string{"type", "name"} {
-		if text := attributes.Text(key); text != "" && isLenient(s.Type) && !selects(s, key, text) {
-			return cli.UsageError(fmt.Sprintf("--%s and %[1]s=VALUE have different values", key))
+	isChecked := map[string]bool{"type": true, "name": isLenient(s.Type), "identity": t.declared.Name == "update"}
+	for _, key := range []string{"type", "name", "identity"} {
+		if text := attributes.Text(key); text != "" && isChecked[key] && !selects(s, key, text) {
+			return client.Failf("ValidationError", "--%s and %[1]s=VALUE have different values", key)
 		}
 	}
 	return nil
@@ -212,8 +213,8 @@ func (t *Task) checkInputOfDelete(ctx context.Context, agent *client.Agent, in i
 			items = []any{input}
 		}
 		for _, item := range items {
-			if t.mayAddCondition(item) {
-				return t.declared.CheckOption("body", "")
+			if what := t.possibleCondition(item); what != "" {
+				return cli.UsageError("delete would ignore " + what + " in --stdin or --body: write its arguments as NAME=VALUE")
 			}
 			entity, _ := item.(client.Map)
 			if other, err := t.namesOtherEntity(ctx, agent, entity); err != nil {
@@ -226,22 +227,26 @@ func (t *Task) checkInputOfDelete(ctx context.Context, agent *client.Agent, in i
 	return nil
 }
 
-// mayAddCondition reports whether an input may restrict the deletion. It does not if it is empty, or a
-// map with only attributes of the entity's type, and keywords that have the request's values. Anything
-// else could be a misspelled condition.
-func (t *Task) mayAddCondition(input any) bool {
+// possibleCondition names the part of an input that may restrict the deletion. It returns "" if the input
+// is empty, or a map with only attributes of the entity's type, and keywords that have the request's
+// values. Anything else could be a misspelled condition.
+func (t *Task) possibleCondition(input any) string {
 	m, isMap := input.(client.Map)
-	if text, isText := input.(string); !isMap {
-		return input != nil && (!isText || strings.TrimSpace(text) != "")
+	if text, isText := input.(string); !isMap && input != nil && (!isText || strings.TrimSpace(text) != "") {
+		return "anything but a JSON map"
 	}
 	typeName := cmp.Or(t.opts.Type, m.Text("type"))
-	return slices.ContainsFunc(m, func(e client.Entry) bool {
+	i := slices.IndexFunc(m, func(e client.Entry) bool {
 		if !slices.Contains(t.declared.keywordNames(), e.Key) {
 			return e.Key != "router" && !hasAttribute(typeName, e.Key)
 		}
 		sent, _ := t.givenKeywords().Get(e.Key)
 		return !sameValue(t.keywordSchema(e.Key), e.Value, sent)
 	})
+	if i < 0 {
+		return ""
+	}
+	return fmt.Sprintf("the key %q", m[i].Key)
 }
 
 // namesOtherEntity reports whether a map has the type, name or identity of another entity than the

@@ -64,6 +64,8 @@ func (t *Task) checkUnused() error {
 func (t *Task) unusedOptions() (problems []string) {
 	isCreate := t.declared.Name == "create" // compares --identity with the reply
 	isDelete := t.declared.Name == "delete" // compares --stdin and --body with the request
+	// An empty body is probably a selection that went missing, without which all messages would be removed.
+	removesMessages := slices.Contains([]string{"purge", "move", "replay"}, t.declared.Name)
 	for _, option := range []struct {
 		name  string
 		given bool
@@ -72,7 +74,7 @@ func (t *Task) unusedOptions() (problems []string) {
 		{"name", t.opts.Name != ""},
 		{"identity", t.opts.Identity != "" && !isCreate},
 		{"stdin", t.opts.Stdin && !isDelete},
-		{"body", hasContent(t.opts.Body) && !isDelete},
+		{"body", (hasContent(t.opts.Body) && !isDelete) || (t.opts.Body != "" && removesMessages)},
 		{"properties", t.propertiesAddToRequest()},
 	} {
 		if err := t.declared.CheckOption(option.name, ""); option.given && err != nil {
