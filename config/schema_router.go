@@ -51,7 +51,7 @@ var routerTypes = []EntityType{
 				Description: "strftime format of log timestamps. %%06lu is replaced by the microseconds"},
 			{Name: "allowUnsettledMulticast", Type: Boolean, Default: false, Create: true,
 				Description: "ignored. Unsettled multicast is always allowed"},
-			{Name: "defaultDistribution", Type: Enum, Enum: []string{"multicast", "closest", "balanced", "unavailable"}, Default: "balanced", Create: true,
+			{Name: "defaultDistribution", Type: Enum, Enum: []string{"multicast", "closest", "balanced", "unavailable"}, Default: "balanced", Wire: "string", Create: true,
 				Description: "distribution of the addresses that match no address section"},
 			{Name: "metadata", Type: String, Wire: "string", Nullable: true, Create: true,
 				Description: "free-form text for operators and tools. The router only reports it through management"},

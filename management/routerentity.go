@@ -14,6 +14,7 @@ type routerView struct {
 	router.RouterStats
 	router.Failures
 	id, mode, version, metadata string
+	defaultDistribution         string
 	workers                     int64
 	evictedEvents               uint64 // events evicted from the history
 	stateFile, stateFileError   string
@@ -30,6 +31,7 @@ var routerColumns = columns[routerView]{
 	"area":                            func(*routerView) any { return area },
 	"version":                         func(r *routerView) any { return r.version },
 	"metadata":                        func(r *routerView) any { return orNull(r.metadata) },
+	"defaultDistribution":             func(r *routerView) any { return r.defaultDistribution },
 	"addrCount":                       func(r *routerView) any { return r.AddrCount },
 	"linkCount":                       func(r *routerView) any { return r.LinkCount },
 	"nodeCount":                       func(r *routerView) any { return r.NodeCount },
@@ -124,18 +126,19 @@ func routerRows(a *Agent, _ viewer) table {
 		}
 	}
 	return &snapshot[routerView]{[]routerView{{
-		RouterStats:    stats,
-		Failures:       a.core.Failures(),
-		id:             a.routerID,
-		mode:           settings.Str("mode"),
-		version:        a.version,
-		metadata:       settings.Str("metadata"),
-		workers:        settings.Int("workerThreads"),
-		evictedEvents:  forgotten,
-		stateFile:      stateFile,
-		stateFileError: stateFileError,
-		sharedSerial:   sharedSerial,
-		sharedError:    sharedError,
+		RouterStats:         stats,
+		Failures:            a.core.Failures(),
+		id:                  a.routerID,
+		mode:                settings.Str("mode"),
+		version:             a.version,
+		metadata:            settings.Str("metadata"),
+		defaultDistribution: settings.Str("defaultDistribution"),
+		workers:             settings.Int("workerThreads"),
+		evictedEvents:       forgotten,
+		stateFile:           stateFile,
+		stateFileError:      stateFileError,
+		sharedSerial:        sharedSerial,
+		sharedError:         sharedError,
 	}}, routerColumns}
 }
 

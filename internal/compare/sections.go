@@ -33,6 +33,7 @@ type Sections struct {
 	patterns    address.Patterns[settings]
 	written     []writtenSection // the sections that were not created for a queue
 	fallback    settings
+	reported    string // the router's defaultDistribution
 	hasWaypoint bool
 	content     string // equal at routers that have the same sections in the same order
 }
@@ -45,7 +46,7 @@ type writtenSection struct {
 
 // NewSections reads a router's table of router.config.address, which may be nil.
 func NewSections(router, defaultDistribution string, table *client.Table) *Sections {
-	s := &Sections{router: router, fallback: settings{cmp.Or(defaultDistribution, "balanced"), "0", "0"}}
+	s := &Sections{router: router, reported: defaultDistribution, fallback: settings{cmp.Or(defaultDistribution, "balanced"), "0", "0"}}
 	content := []string{s.fallback.distribution}
 	for _, section := range entitiesOf(table) {
 		prefix, written := section.Text("prefix"), section.Text("pattern")
@@ -77,8 +78,9 @@ func phaseOf(section client.Map, attribute string) string {
 	return "0"
 }
 
-// DefaultDistribution returns the distribution of the addresses that match no section.
-func (s *Sections) DefaultDistribution() string { return s.fallback.distribution }
+// DefaultDistribution returns the distribution of the addresses that match no section, or "" for a
+// router before 0.5.0, which does not report it.
+func (s *Sections) DefaultDistribution() string { return s.reported }
 
 // HasWaypoint reports whether an operator has written a section with different phases.
 func (s *Sections) HasWaypoint() bool { return s.hasWaypoint }

@@ -94,7 +94,9 @@ func TestViewHasWhatDoctorFinds(t *testing.T) {
 		{link("M0q", "in", "1", `, "blockedReason": {"code": "no-consumer"}`), "", "doubt Messages for q are blocked at the moment"},
 		{`"problem": [{"kind": "distribution-changed", "severity": "info", "address": "q", "text": "Stays"}], ` + receiver("M0q", "multicast"), "",
 			"info Stays; page q info; doubt Routers may disagree about q.*"},
-		{`"router": [{"defaultDistribution": "multicast"}]`, "", "doubt The defaultDistribution is multicast at router A, but not at router B"},
+		{`"router": [{"defaultDistribution": "multicast"}]`, `"router": [{"defaultDistribution": "closest"}]`,
+			"doubt The defaultDistribution is multicast at router A, but not at router B"},
+		{`"router": [{"defaultDistribution": "multicast"}]`, "", ""}, // router B is too old to report its own
 	} {
 		o := newObserver("A", access.All, nil)
 		addCanned(t, o, "A", c.a)
@@ -133,6 +135,19 @@ func TestEdgeRouterThatWasNotYetAskedIsADoubt(t *testing.T) {
 	addCanned(t, o, "A", "")
 	o.routers["A"].edges = []string{"E"}
 	if got, want := verdictsOf(t, o), "doubt The console is still looking for routers"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	o.scope.Scope = access.Router // the edge router is never asked
+	if got := verdictsOf(t, o); got != "" {
+		t.Errorf("a user who may see only router A gets %q", got)
+	}
+}
+
+func TestRouterThatRefusesTheConsoleIsADoubt(t *testing.T) {
+	o := newObserver("A", access.All, nil)
+	addCanned(t, o, "A", "")
+	o.routers["A"].pollError = "REJECTED: Condition('amqp:unauthorized-access', 'policy violation on target')"
+	if got, want := verdictsOf(t, o), "doubt Router A does not allow this user or edge router to query it"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -3,7 +3,9 @@ package console
 import (
 	"fmt"
 	"slices"
+	"strings"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/problem"
 )
 
@@ -17,6 +19,9 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 	blocked, outdated := map[string]bool{}, map[string]problemRow{}
 	for _, id := range sortedKeys(routers) {
 		r := routers[id]
+		if r.isForbidden() {
+			n.Doubts = append(n.Doubts, "Router "+id+" does not allow this user or edge router to query it")
+		}
 		for name, at := range r.addresses {
 			if at.why != nil || at.hasBlockedLink {
 				blocked[name] = true
@@ -28,7 +33,7 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 			}
 		}
 		switch s := r.settings.sections; {
-		case s == nil:
+		case s == nil || s.DefaultDistribution() == "":
 		case s.DefaultDistribution() == "multicast":
 			multicast = id
 		default:
@@ -49,6 +54,11 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 	if multicast != "" && other != "" {
 		n.Doubts = append(n.Doubts, fmt.Sprintf("The defaultDistribution is multicast at router %s, but not at router %s", multicast, other))
 	}
+}
+
+// isForbidden reports whether the router's policy has refused the last poll, which is no fault.
+func (s *polledRouter) isForbidden() bool {
+	return strings.Contains(s.pollError, string(amqp.ErrCondUnauthorizedAccess))
 }
 
 // doubtDeparted adds a doubt about the first router that is unreachable but not shown as lost,

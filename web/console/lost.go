@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"qdrouter/internal/access"
 )
 
 const (
@@ -61,7 +63,7 @@ func (m routerMemory) update(present map[string]*polledRouter, complete bool, no
 // discovered reports whether the observer has had the chance to find every router. The caller holds o.mu.
 func (o *observer) discovered() bool {
 	for _, r := range o.routers {
-		pending := slices.ContainsFunc(r.edges, func(edge string) bool { return o.routers[edge] == nil })
+		pending := o.scope.Scope == access.Network && slices.ContainsFunc(r.edges, func(edge string) bool { return o.routers[edge] == nil })
 		if pending || (r.polls == 0 && r.pollError == "" && !r.unreachable) {
 			return false
 		}

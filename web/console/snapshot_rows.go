@@ -9,7 +9,8 @@ type (
 		Mode        string  `json:"mode"`
 		Version     string  `json:"version"`
 		Error       string  `json:"error,omitempty"`
-		Age         int64   `json:"age"` // seconds since the last successful poll
+		Forbidden   bool    `json:"forbidden,omitempty"` // the error is a refusal by the router's policy
+		Age         int64   `json:"age"`                 // seconds since the last successful poll
 		Uptime      int64   `json:"uptime"`
 		Connections int64   `json:"connections"`
 		Links       int64   `json:"links"`

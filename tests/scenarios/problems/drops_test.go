@@ -169,7 +169,7 @@ func TestDropsDoNotDisplaceAMissingConsumer(t *testing.T) {
 	}
 }
 
-// The full subscription own may miss messages, but the subscription all refuses the publish.
+// The full subscription own may miss messages, but the subscription all refuses the publish and the commit.
 func TestARefusedPublishIsNotMissed(t *testing.T) {
 	t.Parallel()
 	Simulate(t, 0, func(t *Simulation) {
@@ -177,11 +177,32 @@ func TestARefusedPublishIsNotMissed(t *testing.T) {
 			Section("subscription", Attributes{"name": "own", "topic": "ev.a"}),
 			Section("topicTemplate", Attributes{"prefix": "ev", "maxSize": 3000}), Section("subscription", Attributes{"name": "all", "topic": "ev.#"}))
 		Start(r)
-		sender := r.Connect(t).Sender(Named, "ev.a")
+		session := r.Connect(t)
+		sender := session.Sender(Named, "ev.a")
 		sender.Put(Text("m"))
 		sender.Send(Text(LargeBody(6000))).ExpectOutcome(amqp.CodeRejected)
+		x := session.Controller().Declare()
+		x.Post(sender, Text("a"), Text(LargeBody(2000)), Text(LargeBody(2000)))
+		x.ExpectFailedCommit()
 		if got := fmt.Sprint(r.Query(t, "queue", "name", "account")); strings.Contains(got, "missed") {
 			t.Errorf("the accounts are %s, want no missed message", got)
 		}
+	})
+}
+
+// The consumer takes half of the messages, and the others expire while it has no credit (MG 18.15).
+func TestWhyLeadsWithTheDropsOfASlowConsumer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		_, access := StartHostAndAccess(t, nil)
+		consumer, sender := access.Connect(t).Receiver("q"), access.Connect(t).Sender(Named, "q")
+		m := Text("m")
+		m.Header = &amqp.Header{TTL: amqp.Some[uint32](20_000)}
+		for range 40 {
+			sender.Put(m, m)
+			Accept(consumer.Fetch("m"))
+			time.Sleep(3 * time.Second)
+		}
+		t.ExpectReport(access, "q", "^q: .*has dropped", "Not known")
 	})
 }

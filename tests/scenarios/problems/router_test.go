@@ -588,3 +588,18 @@ func TestWhoListsAnIdleConsumer(t *testing.T) {
 		})
 	}
 }
+
+// Router B has no section for the address, but its default agrees with the section of router A.
+func TestDefaultDistributionIsCompared(t *testing.T) {
+	t.Parallel()
+	for distribution, want := range map[string]string{"multicast": "routers checked: A, B", "closest": "is multicast at router A but closest at router B"} {
+		Simulated(t, distribution, func(t *Simulation) {
+			a := Interior(t, "A", Section("address", Attributes{"prefix": "news", "distribution": "multicast"}))
+			b := Interior(t, "B").Join(a)
+			b.Settings = Attributes{"defaultDistribution": distribution}
+			Start(a, b)
+			time.Sleep(time.Minute)
+			t.ExpectReport(a, "doctor", want, "balanced")
+		})
+	}
+}

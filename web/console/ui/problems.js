@@ -27,7 +27,7 @@ function problemsOf(network) {
   return [
     ...(network.lost ?? []).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is lost`,
       severity: r.mode === "edge" ? "warning" : "critical" })),
-    ...network.routers.filter((r) => r.error).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is not responding: ${r.error}` })),
+    ...network.routers.filter((r) => r.error && !r.forbidden).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is not responding: ${r.error}` })),
     ...(network.problems ?? []),
     ...olderProblems(network),
   ].sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
@@ -83,7 +83,7 @@ function clausesOf({ text, address = "" }) {
 function Entry({ problem: p, network }) {
   const [what, route] = detailsOf(p, network);
   const [headline, rest] = clausesOf(p);
-  const age = p.age && (p.count ? `${p.count > 1 ? `${count(p.count)} times, last ` : ""}${duration(p.age)} ago` : `for ${duration(p.age)}`);
+  const age = !!p.age && (p.count ? `${p.count > 1 ? `${count(p.count)} times, last ` : ""}${duration(p.age)} ago` : `for ${duration(p.age)}`);
   return html`<li class=${stateOf(p)}>
     <p class="what"><b>${headline}</b>${rest}</p>
     ${p.remedy && html`<p>${remedyOf(p)}</p>`}

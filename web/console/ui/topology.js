@@ -154,7 +154,7 @@ function Node({ node, selected, lit, select, few, label, reached }) {
     </g>`;
   }
   const { router } = node;
-  const state = node.lost ? "bad gone" : router.error ? "bad" : router.stuck || router.blocked ? "busy" : "good";
+  const state = node.lost ? "bad gone" : router.error && !router.forbidden ? "bad" : router.stuck || router.blocked ? "busy" : "good";
   return html`<g class=${`node ${node.kind} ${state} ${!few && node.minor ? "minor" : ""} ${selected ? "selected" : ""} ${lit ? "lit" : ""}`} ...${{ [node.lost ? "data-lost" : "data-router"]: node.id }}
     transform=${`translate(${x},${y})`} ...${chosenBy(() => select({ router: node.id }), `router ${nameOf(node)}`, reached)} data-node=${node.id}>
     <circle r=${r} /><circle class="core" r=${r / 3} />
