@@ -34,9 +34,9 @@ func (s Share) isTenth() bool { return s.Sum() > 0 && 10*s.Sum() >= s.Left }
 // IsLarge reports whether at least a tenth of the messages were dropped, and more than a few.
 func (s Share) IsLarge() bool { return s.Sum() >= minDrops && s.isTenth() }
 
-// A DropWindow covers a queue's intervals from the first lossy one until the queue has recovered.
-// An interval is lossy if at least a tenth of the messages that left the queue in it were dropped.
-// An interval without messages decides nothing, so the drops of a periodic job add up.
+// A DropWindow covers a queue's intervals from the first lossy one, while a tenth of all their messages
+// were dropped. An interval is lossy if it has that share itself. A recovery ends the window only
+// if it lasts, so the drops of a periodic job add up.
 type DropWindow struct {
 	start, ended Drops // the totals at the start of the window, and at the end of the last interval
 	left         int64 // the messages that have left the queue in the window
@@ -50,17 +50,19 @@ type DropWindow struct {
 func (w *DropWindow) EndInterval(total Drops, left int32, now time.Duration) {
 	interval := Share{total.minus(w.ended), int64(left)}
 	w.ended, w.left, w.leftSince = total, w.left+interval.Left, w.leftSince+interval.Left
+	isOver := w.leftSince >= recoveryMessages && now-w.lossyAt >= problem.Window
 	if interval.isTenth() {
 		w.lossy, w.lossyAt, w.leftSince = w.lossy+1, now, 0
-	} else if w.lossy == 0 || w.leftSince >= recoveryMessages {
+	} else if isOver || !(Share{total.minus(w.start), w.left}).isTenth() {
 		*w = DropWindow{start: total, ended: total}
 	}
 }
 
 // Read returns the window's share of drops, and whether the queue keeps dropping messages: the
-// share is large, it is not the result of one burst, and the last lossy interval is recent.
+// share is large, it is not the result of one burst, the last lossy interval is recent, and the
+// queue has not recovered since.
 func (w DropWindow) Read(now time.Duration) (s Share, lasts bool) {
 	s.Drops = w.ended.minus(w.start)
 	s.Left = max(w.left, s.Sum()) // a dropped message leaves only when the store has committed that
-	return s, s.IsLarge() && w.lossy >= minLossyIntervals && now-w.lossyAt < problem.Window
+	return s, s.IsLarge() && w.lossy >= minLossyIntervals && w.leftSince < recoveryMessages && now-w.lossyAt < problem.Window
 }

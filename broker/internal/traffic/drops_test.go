@@ -24,11 +24,12 @@ func TestALargeShareOfDropsLastsUntilTheQueueRecovers(t *testing.T) {
 		"one burst":            {times(2, step{0, 100}), 200, false},
 		"after a good month":   {slices.Concat(times(30, step{1e9, 0}), times(3, step{2, 2})), 6, true},
 		"slow queue":           {times(5, step{0, 1}, step{}, step{1, 0}, step{}), 5, true},
-		"slow and mostly well": {times(5, step{0, 1}, step{15, 0}), 5, false},
+		"slow and mostly well": {times(5, step{0, 1}, step{15, 0}), 0, false},
 		"hourly job":           {times(3, append(idle(time.Hour), step{100, 100})...), 300, true},
-		"repaired":             {slices.Concat(half, times(2, step{10, 0})), 0, false},
+		"repaired":             {slices.Concat(half, times(2, step{10, 0})), 30, false},
+		"repaired for long":    {slices.Concat(half, times(2, step{10, 0}), idle(15*time.Minute)), 0, false},
 		"repaired and busy":    {slices.Concat(half, times(1, step{300, 2})), 0, false},
-		"separate bursts":      {times(3, step{100, 0}, step{0, 100}), 100, false},
+		"half of each burst":   {times(3, step{100, 0}, step{0, 100}), 300, true},
 		"idle since":           {slices.Concat(half, idle(15*time.Minute)), 30, false},
 	} {
 		var w DropWindow
