@@ -46,7 +46,7 @@ func (p *path) isFull(ahead int, now int64) bool {
 func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	lc, qe := p.in.conn.lock(), p.queue
 	defer lc.unlock()
-	isBehind := qe.kept.IsHolding() || lc.account.Used.Load()+int64(p.bytes) > lc.r.budget.Share()/16
+	isBehind := qe.kept.IsHolding() || !lc.account.IsLight(p.bytes)
 	return qe.kept.Len() > 0 && isBehind && qe.isMoving(now) && !lc.isReceiving(now) && lc.account.PausesOutbox(ahead, p.bytes)
 }
 

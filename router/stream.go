@@ -72,6 +72,9 @@ func (k *chunk) free() {
 func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered, s.movedAt = s.buffered-n, b.now
 	lc.chargeQueued(s.out, -n)
+	if s.ended && lc.opts.Role.OfRouters() { // on a slow link, no message of the address may end for long
+		s.from.addr.Load().noteMoved(b.now)
+	}
 	if s.hold == heldForBroker {
 		return
 	}

@@ -36,14 +36,24 @@ func (a *Account) Pauses(isHeavy bool, n int) bool {
 }
 
 // PausesOutbox reports whether a client must not be read before n more bytes are kept for a queue that
-// is taking messages (QUEUE 9.3), if other clients add ahead bytes first. A slow queue holds these bytes
-// for long, so a client above its share leaves the budget [Budget.HalfFree] for the copies of other
-// clients. For any other client, the level lies two shares below the one at which [Account.Fits] can fail.
+// is taking messages (QUEUE 9.3), if other clients add ahead bytes first. The level lies two shares below
+// the one at which [Account.Fits] can fail. A slow queue's senders keep the memory at that level, so a
+// client within its share has a higher one.
 func (a *Account) PausesOutbox(ahead, n int) bool {
 	b := a.Budget
 	level := b.Limit.Load() / 16 * 11
-	if a.Used.Load()+int64(n) > b.Share() {
-		level = b.Limit.Load() / 16 * 7
+	if a.Used.Load()+int64(n) <= b.Share() {
+		level = b.Limit.Load() / 4 * 3
 	}
 	return b.Used.Load()+int64(ahead+n) > level
+}
+
+// IsLight reports whether the account holds at most 1/512 of the memory after n more bytes.
+func (a *Account) IsLight(n int) bool { return a.Used.Load()+int64(n) <= a.Budget.Share()/16 }
+
+// MayKeepCopy reports whether n more bytes may be kept only for a possible resend. They must leave half
+// of the budget free. A light client needs only a quarter, so that another's slow queue leaves it its copies.
+func (a *Account) MayKeepCopy(n int) bool {
+	b := a.Budget
+	return b.HalfFree(n) || (a.IsLight(n) && b.Used.Load()+int64(n) <= b.Limit.Load()/4*3)
 }

@@ -245,8 +245,7 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 }
 
 // mayKeep reports whether there is memory for n more bytes of a message. needed means that the
-// message waits or is owned by the router. Otherwise the copy serves only a possible resend, and
-// must leave half of the budget free.
+// message waits or is owned by the router. Otherwise the copy serves only a possible resend.
 func (s *Buffer) mayKeep(n int, needed, incomplete bool) bool {
 	all := s.account.Budget
 	if incomplete && int64(s.client.incomplete+n) > all.IncompleteLimit() {
@@ -259,7 +258,7 @@ func (s *Buffer) mayKeep(n int, needed, incomplete bool) bool {
 	if needed {
 		return s.account.Fits(n)
 	}
-	return all.HalfFree(n)
+	return s.account.MayKeepCopy(n)
 }
 
 // Arriving returns the message that the sender is streaming, or nil. s may be nil.

@@ -16,6 +16,7 @@ import (
 
 // A world plays the router and one broker for a sender whose messages are single letters.
 type world struct {
+	moving bool
 	*Buffer
 	account     budget.Account
 	woken, full bool
@@ -53,7 +54,7 @@ func newWorld(s Sender) *world {
 func (w *world) Wake()                            { w.woken = true }
 func (*world) Later(f func())                     { f() }
 func (*world) NoteScarcity()                      {}
-func (*world) IsQueueMoving() bool                { return false }
+func (w *world) IsQueueMoving() bool              { return w.moving }
 func (*world) Repay()                             {}
 func (*world) WarnOfSplit(queuelink.Host)         {}
 func (w *world) Choose(queuelink.Host) Link       { return w.link }
@@ -256,10 +257,12 @@ func TestWhichMessagesWaitWithoutADeadline(t *testing.T) {
 func TestMemoryForOwnedMessages(t *testing.T) {
 	const eighth = 1 << 27
 	for _, c := range []struct {
-		used, ofTenant int64
-		owned, kept    bool
+		used, ofTenant, own int64
+		owned, kept         bool
 	}{
-		{used: 5 * eighth},
+		{used: 5 * eighth, kept: true},
+		{used: 5 * eighth, own: eighth / 32},
+		{used: 6*eighth + 1},
 		{used: 5 * eighth, owned: true, kept: true},
 		{used: 5 * eighth, ofTenant: 5 * eighth, owned: true},
 		{used: 7*eighth + 1, ofTenant: eighth, owned: true},
@@ -271,12 +274,25 @@ func TestMemoryForOwnedMessages(t *testing.T) {
 		w.account.Join("a")
 		other.Join("a")
 		other.ChargeKept(int(c.ofTenant))
+		w.account.Used.Store(c.own)
 		w.account.Budget.Used.Store(c.used)
 		k := w.Keep(&Arrival{Owned: c.owned, Incomplete: true})
 		w.Send(k, Transfer{})
 		k.Append([]byte("m"), true)
 		if k.dropped == c.kept {
 			t.Errorf("%+v: dropped is %v", c, k.dropped)
+		}
+	}
+}
+
+// RT F94a
+func TestOnlyTheMessagesOfAStoppedQueueAreReclaimed(t *testing.T) {
+	for _, moving := range []bool{false, true} {
+		w := newWorld(Sender{})
+		w.full, w.moving = true, moving
+		k := w.arrive("m", 0)
+		if spared := w.client.DropCopies(); k.dropped == moving || (spared > 0) != moving {
+			t.Errorf("moving %v: dropped is %v, and %d bytes are spared", moving, k.dropped, spared)
 		}
 	}
 }

@@ -73,8 +73,9 @@ func TestBurstWaitsForAQueueThatOnlyAccepts(t *testing.T) {
 		sink := store.Connect(t).Receiver("images")
 		consumeSteadily(t, sink, 1, 5*time.Second)
 		var all []*Delivery
-		for range 30 {
-			all = append(all, sendAhead(t, r.Connect(t).Sender(Anonymous, "images"), Text(LargeBody(60_000)), 8)...)
+		r.Connect(t).Sender(Named, "images").Put(Text("first"))
+		for range 8 {
+			all = append(all, sendAhead(t, r.Connect(t).Sender(Anonymous, "images"), Text(LargeBody(60_000)), 32)...)
 			time.Sleep(5 * time.Millisecond)
 		}
 		time.Sleep(90 * time.Second)
@@ -82,24 +83,65 @@ func TestBurstWaitsForAQueueThatOnlyAccepts(t *testing.T) {
 	})
 }
 
-func TestSlowQueueLeavesMemoryAndCreditToOthers(t *testing.T) {
+// The slow queue's senders keep the memory at the level at which they are paused.
+func TestSlowQueueDoesNotHarmOtherClients(t *testing.T) {
+	t.Parallel()
+	for name, other := range map[string]func(t *Simulation, client *Session, r, store *Router){
+		"credit": func(t *Simulation, client *Session, _, _ *Router) { client.Sender(Named, "far").Put(Text("m")) },
+		"another slow queue": func(t *Simulation, client *Session, _, _ *Router) {
+			s := client.Sender(Anonymous, "jobs")
+			for range 40 {
+				s.Send(Text(LargeBody(5000)))
+				time.Sleep(10 * time.Millisecond)
+			}
+			client.Sender(Named, "far").Put(Text("m"))
+		},
+		"copies for a resend": func(t *Simulation, client *Session, r, store *Router) {
+			s := client.Sender(Named, "orders")
+			s.Put(Text("first"))
+			reset := t.LoseTraffic(r, store)
+			d := s.Send(Durable("second"))
+			time.Sleep(100 * time.Millisecond)
+			reset()
+			client.Conn.Patience = time.Minute
+			d.ExpectOutcome(amqp.CodeAccepted)
+		},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			slow := func(name string) string { return Section("queue", Attributes{"name": name, "maxCount": 2}) }
+			r, store := startBesideQueue(t, 10*time.Millisecond, StoreSection(t), slow("images"), slow("jobs"), QueueSection("orders"))
+			sink := store.Connect(t).Receiver("images")
+			consumeSteadily(t, sink, 1, 2*time.Second)
+			consumeSteadily(t, store.Connect(t).Receiver("jobs"), 1, 2*time.Second)
+			store.Connect(t).Receiver("far").AcceptAll()
+			for range 2 {
+				sendAhead(t, r.Connect(t).Sender(Anonymous, "images"), Text(LargeBody(60_000)), 240)
+			}
+			time.Sleep(time.Minute)
+			client := r.Connect(t)
+			client.Conn.Patience = time.Second
+			other(t, client, r, store)
+			sink.Grant(1000)
+			time.Sleep(time.Minute)
+		})
+	}
+}
+
+// The burst fits into the memory, so nothing is gained by a pause, which would delay the other session.
+func TestBurstThatFitsDoesNotPauseItsClient(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r, store := startBesideQueue(t, 10*time.Millisecond, Section("queue", Attributes{"name": "images", "maxCount": 2}))
-		sink := store.Connect(t).Receiver("images")
-		consumeSteadily(t, sink, 1, 5*time.Second)
-		store.Connect(t).Receiver("orders").AcceptAll()
-		var all []*Delivery
-		for range 2 {
-			all = append(all, sendAhead(t, r.Connect(t).Sender(Anonymous, "images"), Text(LargeBody(60_000)), 240)...)
-		}
-		time.Sleep(time.Minute)
-		if used := memoryUsed(r.Agent(t)); !Matches(used, AtMost(smallMemory/2)) { // no copy for a resend would be kept
-			t.Errorf("the slow queue's senders hold %v bytes", used)
-		}
+		r := startSmallRouter(t, Section("queue", Attributes{"name": "images", "maxCount": 5}))
+		sink := r.Connect(t).Receiver("images")
+		consumeSteadily(t, sink, 1, time.Second)
+		r.Connect(t).Receiver("service").AcceptAll()
+		client := r.Connect(t)
+		requests := client.Conn.Session().Sender(Named, "service")
+		all := sendAhead(t, client.Sender(Anonymous, "images"), Text(LargeBody(60_000)), 150)
+		time.Sleep(5 * time.Second)
 		began := time.Now()
-		if r.Connect(t).Sender(Named, "orders").Put(Text("order")); time.Since(began) > time.Second {
-			t.Errorf("the other sender has waited for %v", time.Since(began))
+		if requests.Put(Text("m")); time.Since(began) > time.Second {
+			t.Errorf("the request has waited for %v", time.Since(began))
 		}
 		expectAccepted(t, sink, all)
 	})
