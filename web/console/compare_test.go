@@ -124,8 +124,8 @@ func verdictsOf(t *testing.T, o *observer) string {
 			all = append(all, "page "+a.Name+" "+a.Disagreement.Severity)
 		}
 	}
-	for _, text := range n.Doubts {
-		all = append(all, "doubt "+text)
+	for _, d := range n.Doubts {
+		all = append(all, "doubt "+d.Text)
 	}
 	return strings.Join(all, "; ")
 }

@@ -9,6 +9,11 @@ import (
 	"qdrouter/internal/problem"
 )
 
+// A doubtRow is an object, because programs that read the view expect that of every list's items.
+type doubtRow struct {
+	Text string `json:"text"`
+}
+
 // maxDoubtedAddresses is how many addresses are named in the doubts of one view.
 const maxDoubtedAddresses = 3
 
@@ -20,7 +25,7 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 	for _, id := range sortedKeys(routers) {
 		r := routers[id]
 		if r.isForbidden() {
-			n.Doubts = append(n.Doubts, "Router "+id+" does not allow this user or edge router to query it")
+			n.Doubts = append(n.Doubts, doubtRow{"Router " + id + " does not allow this user or edge router to query it"})
 		}
 		for name, at := range r.addresses {
 			if at.why != nil || at.hasBlockedLink {
@@ -52,7 +57,7 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 		}
 	}
 	if multicast != "" && other != "" {
-		n.Doubts = append(n.Doubts, fmt.Sprintf("The defaultDistribution is multicast at router %s, but not at router %s", multicast, other))
+		n.Doubts = append(n.Doubts, doubtRow{fmt.Sprintf("The defaultDistribution is multicast at router %s, but not at router %s", multicast, other)})
 	}
 }
 
@@ -66,7 +71,7 @@ func (s *polledRouter) isForbidden() bool {
 func (n *network) doubtDeparted(ids []string) {
 	for _, id := range ids {
 		if !slices.ContainsFunc(n.Lost, func(r lostRow) bool { return r.ID == id }) {
-			n.Doubts = append(n.Doubts, "Router "+id+" is unreachable")
+			n.Doubts = append(n.Doubts, doubtRow{"Router " + id + " is unreachable"})
 			return
 		}
 	}
@@ -78,6 +83,6 @@ func (n *network) doubtAddresses(names []string, format string) {
 		names = append(slices.Clip(names[:maxDoubtedAddresses]), fmt.Sprint(rest, " more addresses"))
 	}
 	for _, name := range names {
-		n.Doubts = append(n.Doubts, fmt.Sprintf(format, name))
+		n.Doubts = append(n.Doubts, doubtRow{fmt.Sprintf(format, name)})
 	}
 }

@@ -269,7 +269,7 @@ func (o *observer) publish() {
 	isComplete := o.discovered()
 	n := buildSnapshot(o.self, there, o.seen.update(there, isComplete, now), now)
 	if !isComplete {
-		n.Doubts = append(n.Doubts, "The console is still looking for routers")
+		n.Doubts = append(n.Doubts, doubtRow{"The console is still looking for routers"})
 	}
 	n.doubtDeparted(o.departed)
 	plain, err := json.Marshal(n)

@@ -255,7 +255,7 @@ type (
 		FailuresLeftOut int           `json:"failuresLeftOut,omitempty"`
 
 		Problems      []problemRow      `json:"problems,omitempty"`
-		Doubts        []string          `json:"doubts,omitempty"` // see addDoubts
+		Doubts        []doubtRow        `json:"doubts,omitempty"` // see addDoubts
 		Lost          []lostRow         `json:"lost,omitempty"`
 		Topics        []topicRow        `json:"topics,omitempty"`
 		Subscriptions []subscriptionRow `json:"subscriptions,omitempty"`

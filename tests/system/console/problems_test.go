@@ -108,7 +108,7 @@ func TestConsoleShowsRoutersThatDisagree(t *testing.T) {
 	c.waitFor("a view with only a doubt", `(f => window.fetch = async (url, o) => {
 		const answer = await f(url, o);
 		if (!url.includes("network") || answer.status != 200) return answer;
-		return Response.json({...await answer.json(), problems: undefined, doubts: ["Router C is unreachable"]});
+		return Response.json({...await answer.json(), problems: undefined, doubts: [{text: "Router C is unreachable"}]});
 	})(fetch)`)
 	c.waitIn(".problems .verdict.note", "Router C is unreachable. Run qdstat --doctor")
 }

@@ -47,7 +47,7 @@
  *   backlog: number, backlogBytes: number, source?: string, replicas: number, lost?: boolean}} Replication
  * @typedef {{id: string, mode: string, neighbours?: string[], age: number}} LostRouter
  * @typedef {{time: number, self: string, queues: Queue[], topics?: Topic[], subscriptions?: Subscription[], brokers?: Broker[], clusters?: Cluster[],
- *   replication?: Replication[], lost?: LostRouter[], problems?: Problem[], doubts?: string[], routers: Router[], clients: Client[], addresses: Address[],
+ *   replication?: Replication[], lost?: LostRouter[], problems?: Problem[], doubts?: {text: string}[], routers: Router[], clients: Client[], addresses: Address[],
  *   failures: {router: string, time: string, what: string, reason: string}[]}} Network
  * @typedef {{id: string, mode: string, version: string, age: number, error?: string, forbidden?: boolean, older?: boolean}} Router
  * @typedef {{id: string, router: string, container: string, host: string, stuck: number, rejected?: number, slowedBy?: string}} Client

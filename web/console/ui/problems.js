@@ -111,7 +111,7 @@ function List({ problems, network }) {
  */
 function reservationOf({ routers, doubts }) {
   if (routers.some((r) => !r.version)) return "Asking the routers…";
-  if (doubts) return `${doubts.map(sentence).join(" ")} Run qdstat --doctor if this lasts.`;
+  if (doubts) return `${doubts.map((d) => sentence(d.text)).join(" ")} Run qdstat --doctor if this lasts.`;
   return routers.some((r) => r.older) ? "The console cannot check the whole network." : "";
 }
 
