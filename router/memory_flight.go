@@ -71,12 +71,13 @@ func (l *largeMessages) remove(id amqp.Serial) {
 	}
 }
 
-// flightSize returns the memory that the next router needs for a message. A stream cannot be paused
-// once it has begun, so until it is complete it counts with all that the next router may buffer (RT F63).
+// flightSize returns the memory that the next router needs for a message, or for the part of it that
+// has been sent. That router buffers about one more streamThreshold before it can stop a stream
+// (RT F63).
 func flightSize(size int, isComplete bool) int {
 	switch {
 	case !isComplete:
-		return minStreamBacklog
+		return size + streamThreshold
 	case size > bufpool.Min && size < streamThreshold:
 		return bufpool.Capacity(size)
 	}
@@ -99,8 +100,9 @@ func (cr *connReader) countLarge(l *leg, hold *creditHold) {
 	lc.updateFlight(m.in, false)
 }
 
-// noteStreamPart updates a streamed message in its sender's flight, in steps, after n more bytes. An
-// endless stream must not count forever, so only the steps up to minStreamBacklog are movement.
+// noteStreamPart updates the size of a streamed message in its sender's flight, in steps, after n more
+// bytes. An endless stream must not count without a limit, so an incomplete one stops at
+// minStreamBacklog, which is all that the next router buffers while memory is short.
 func (cr *connReader) noteStreamPart(p *partialDelivery, n int, isLast bool) {
 	isNewStep := p.size/streamThreshold != (p.size-n)/streamThreshold && p.size < minStreamBacklog
 	if w := &p.in.window; w.sentOnward && (isNewStep || isLast) {
