@@ -310,6 +310,10 @@ bench: build ## benchmark the router; BENCH selects scenarios or adds other rout
 	$(GO) build -o bin/ ./tests/bench/amqpload
 	tests/bench/bench.py --router ours='$(CURDIR)/bin/qdrouterd -c {conf}' $(BENCH)
 
+# BENCH="--commit HEAD~ --functions queue" shows where a change has added instructions.
+bench-steady: ## count the instructions for one message, beside the last release; needs valgrind
+	tests/bench/instructions.py $(BENCH)
+
 # Runs each benchmark at a typical size and at ten times that (tests/README.md).
 bench-limits: ## show how time and memory grow below the limits
 	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker ./broker/selector

@@ -1,12 +1,14 @@
 #!/usr/bin/python3
 """Measure AMQP 1.0 routers side by side, scenario by scenario, in alternating runs.
 
-usage: bench.py --router NAME='COMMAND WITH {conf}' [--router NAME=...] [--runs 3] [--scale 1.0] [scenario ...]
+usage: bench.py --router NAME='COMMAND WITH {conf}' [--router NAME=...] [--release] [--haproxy]
+                [--runs 3] [--scale 1.0] [scenario ...]
 
 "make bench" builds the load, and measures the router of this repository; BENCH has further arguments.
 
 COMMAND starts one router in the foreground; {conf} becomes the path of its qdrouterd.conf. With two or more
 routers every run measures each of them once, in turn, so that a drift of the machine touches all alike.
+--release adds the last release. --haproxy adds a plain relay of bytes to the scenarios with one sender and one receiver.
 
 Each row: messages/s, the routers' own CPU microseconds per message (all routers of the scenario together),
 latency percentiles in microseconds, peak resident memory of the largest router in MiB; medians over the runs.
@@ -14,8 +16,11 @@ A row ends with the ratio to the first router named.
 """
 import argparse, http.server, json, os, shlex, shutil, signal, socket, statistics, subprocess, sys, tempfile, threading, time
 
+from builds import router_of
+
 LOAD = os.path.join(os.path.dirname(os.path.abspath(__file__)), '../../bin/amqpload')
 QDSTAT = os.path.join(os.path.dirname(LOAD), 'qdstat')
+HAPROXY = shutil.which('haproxy', path=os.environ['PATH'] + ':/usr/sbin')
 TICK = os.sysconf('SC_CLK_TCK')
 
 
@@ -91,6 +96,25 @@ class Net:
         shutil.rmtree(self.dir)
 
 
+class Relay(Net):
+    """HAProxy in TCP mode, from the first port to the last, at which the load's receiver listens. Its
+    default buffer of 16 KiB would make it slower than the router for large messages."""
+
+    def __init__(self):
+        self.dir, self.ports = tempfile.mkdtemp(prefix='bench'), [free_port(), free_port()]
+        with open(os.path.join(self.dir, 'haproxy.cfg'), 'w') as f:
+            f.write('global\n tune.bufsize 131072\nlisten relay\n mode tcp\n timeout connect 5s\n timeout client 120s\n timeout server 120s\n retries 0\n'
+                    ' bind 127.0.0.1:%d\n server receiver 127.0.0.1:%d\n' % tuple(self.ports))
+        self.procs = [subprocess.Popen([HAPROXY, '-q', '-db', '-f', f.name])]
+        self.wait(self.ports[0])
+        time.sleep(0.2)  # the relay of that probe must fail before the receiver listens
+
+
+def can_relay(name):
+    n, _, args, _ = SCENARIOS[name]
+    return n == 1 and args.startswith('-senders 1 -receivers 1 ') and '-traced' not in args
+
+
 # name: (routers in the chain, address, load arguments, message count); "down" and "up" are messages to an edge
 # router's clients and from them, with an interior router at the other end; "queue" makes the address an
 # embedded queue; "beside" measures while HEAVY loads another address; "tap" measures while qdstat taps the address q
@@ -125,6 +149,8 @@ SCENARIOS = {
     'many-tls':        (1, 'q', '-tls -senders 100 -receivers 100 -size 100', 600000),
     'many-two':        (2, 'q', '-senders 100 -receivers 100 -size 100', 600000),
     'many-queue':      (1, 'q', 'queue -senders 100 -receivers 100 -size 100', 600000),
+    'queue-100':       (1, 'q', 'queue -senders 1 -receivers 1 -size 100 -unsettled 250', 400000),
+    'queue-durable-4k': (1, 'q', 'queue -senders 1 -receivers 1 -size 4096 -unsettled 250 -durable', 100000),
     'two-unsettled':   (2, 'q', '-senders 1 -receivers 1 -size 100', 300000),
     'two-presettled':  (2, 'q', '-senders 1 -receivers 1 -size 100 -presettled', 400000),
     'two-4x4':         (2, 'q', '-senders 4 -receivers 4 -size 100', 300000),
@@ -162,8 +188,10 @@ def run(command, name, scale, extra):
     way = args.split()[0] if args[0] != '-' else ''
     args = args[len(way):]
     if way == 'queue':
-        extra += 'queue {\n    name: %s\n}\n' % address
-    net = Net(command, n, '-tls' in args, '-ws' in args, edge=way in ('up', 'down'), extra=extra)
+        extra += 'broker {\n    dataDir: data\n}\n' * ('-durable' in args) + 'queue {\n    name: %s\n}\n' % address
+    if not command:  # the sender gets the credit that a router would give it, unless its receiver gives less
+        args = '-direct -credit 250 ' + args
+    net = Relay() if not command else Net(command, n, '-tls' in args, '-ws' in args, edge=way in ('up', 'down'), extra=extra)
     heavy = None
     send, receive = (net.ports[-1], net.ports[0]) if way == 'up' else (net.ports[0], net.ports[-1])
     try:
@@ -181,7 +209,7 @@ def run(command, name, scale, extra):
         cmd = [LOAD] + args.split()
         if '-idle' not in args:
             cmd += ['-count', str(count), '-deadline', '100s']
-        if n > 1:
+        if len(net.ports) > 1:
             cmd += ['-recv-at', '127.0.0.1:%d' % receive]
         r = subprocess.run(cmd + ['127.0.0.1:%d' % send, address], capture_output=True, text=True, timeout=240)
         if r.returncode or not r.stdout.strip():
@@ -201,19 +229,26 @@ def run(command, name, scale, extra):
 def main():
     p = argparse.ArgumentParser()
     p.add_argument('--router', action='append', required=True)
+    p.add_argument('--release', action='store_true', help='also measure the last release')
+    p.add_argument('--haproxy', action='store_true', help='also measure HAProxy in TCP mode')
     p.add_argument('--runs', type=int, default=3)
     p.add_argument('--scale', type=float, default=1.0)
     p.add_argument('--tracing', metavar='NAME', help='the router that sends spans; one-traced has 1 %% of its messages traced')
     p.add_argument('--json')
     p.add_argument('scenarios', nargs='*')
     a = p.parse_args()
-    routers = [r.split('=', 1) for r in a.router]
+    named = [r.split('=', 1) for r in a.router]
+    if a.release:
+        named.append(('release', shlex.quote(str(router_of('release'))) + ' -c {conf}'))
+    if a.haproxy and not HAPROXY:
+        raise SystemExit('Install haproxy.')
     table, extra = {}, {}
     if a.tracing:
         collector = http.server.ThreadingHTTPServer(('127.0.0.1', 0), Collector)
         threading.Thread(target=collector.serve_forever, daemon=True).start()
         extra[a.tracing] = 'tracing {\n    endpoint: http://127.0.0.1:%d\n}\n' % collector.server_port
     for sc in a.scenarios or SCENARIOS:
+        routers = named + [('haproxy', None)] * (a.haproxy and can_relay(sc))
         res = {name: [] for name, _ in routers}
         for _ in range(a.runs):
             for name, command in routers:

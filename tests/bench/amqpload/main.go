@@ -3,6 +3,7 @@
 //
 //	amqpload -senders 1 -receivers 1 -count 1000000 -size 100 127.0.0.1:5672 addr
 //	amqpload -direct -count 1000000                         # sender straight to receiver: the ceiling
+//	amqpload -direct -recv-at 127.0.0.1:81 127.0.0.1:80     # the same through a relay from port 80 to 81
 //	amqpload -tls ...                                       # any of these over TLS
 //	amqpload -ws ...                                        # or websockets
 //	amqpload -rate 5000 -count 50000 127.0.0.1:5672 addr    # latency at a fixed rate
@@ -493,9 +494,9 @@ func main() {
 	var rconns []*conn
 	var rwg sync.WaitGroup
 	if *direct {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		l, err := net.Listen("tcp", cmp.Or(*recvAt, "127.0.0.1:0"))
 		check(err)
-		at, address = l.Addr().String(), "q"
+		at, address = cmp.Or(at, l.Addr().String()), "q"
 		rwg.Go(func() { serveDirect(l, &t, got) })
 		*senders = 1
 	} else {
