@@ -29,7 +29,25 @@ const (
 	historySize = 8 << 10
 )
 
-const level = 6
+// An effort is a way to form blocks.
+type effort struct {
+	// shared bounds the frames that share a block, in bytes, because the first cannot be read until the
+	// last has arrived.
+	shared int
+	// history is how many bytes of the dictionary the compressor indexes for each block.
+	history     int
+	compressors *sync.Pool
+}
+
+// The network limits the rate if it has recently made the Writer wait, and bytes then matter most.
+// Otherwise the CPU limits the rate of a backlog.
+var (
+	thorough = effort{4 << 10, historySize, compressorsOf(6)}
+	quick    = effort{maxBlock, 1 << 10, compressorsOf(1)}
+)
+
+// quickAfter is how many bytes the network must have taken without a wait before the effort is quick.
+const quickAfter = 64 << 10
 
 // ErrBadBlock closes a connection whose peer has sent a malformed or oversized block.
 var ErrBadBlock = &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "a compressed block is damaged or too large"}
@@ -60,6 +78,7 @@ type Writer struct {
 	history history
 	unsent  []byte // the end of a block after a short TryWrite
 	saved   int
+	taken   int // bytes that the Sink has taken since its last short TryWrite, up to quickAfter
 	left    int // bytes of a large frame that are not in a block yet
 }
 
@@ -78,16 +97,26 @@ type compressor struct {
 	out   bytes.Buffer
 }
 
-var compressors = sync.Pool{New: func() any {
-	w, _ := flate.NewWriter(nil, level) // the level is valid
-	return &compressor{flate: w}
-}}
+func compressorsOf(level int) *sync.Pool {
+	return &sync.Pool{New: func() any {
+		w, _ := flate.NewWriter(nil, level) // the level is valid
+		return &compressor{flate: w}
+	}}
+}
+
+// effortFor returns the effort for n bytes of output.
+func (w *Writer) effortFor(n int) *effort {
+	if n > thorough.shared && w.taken >= quickAfter {
+		return &quick
+	}
+	return &thorough
+}
 
 // encode returns the block for data, which is valid until c is used again.
-func (w *Writer) encode(c *compressor, data []byte) []byte {
+func (w *Writer) encode(c *compressor, data []byte, history int) []byte {
 	c.out.Reset()
 	c.out.Write(make([]byte, headerSize))
-	c.flate.ResetDict(&c.out, w.history)
+	c.flate.ResetDict(&c.out, w.history[max(len(w.history)-history, 0):])
 	c.flate.Write(data) // a bytes.Buffer does not fail
 	c.flate.Close()
 	block, flags := c.out.Bytes(), isBlock|isDeflated
@@ -100,16 +129,12 @@ func (w *Writer) encode(c *compressor, data []byte) []byte {
 	return block
 }
 
-// sharedBlock bounds the frames that share a block, in bytes, because the first cannot be read
-// until the last has arrived.
-const sharedBlock = 4 << 10
-
-// nextData returns the start of p that forms the next block: some small frames, or a part of one
-// large frame.
-func (w *Writer) nextData(p []byte) []byte {
+// nextData returns the start of p that forms the next block: small frames of at most shared bytes,
+// or a part of one large frame.
+func (w *Writer) nextData(p []byte, shared int) []byte {
 	for atFrame := w.left == 0; atFrame && w.left < len(p); {
 		size := int(binary.BigEndian.Uint32(p[w.left:]))
-		if w.left > 0 && w.left+size > sharedBlock {
+		if w.left > 0 && w.left+size > shared {
 			break
 		}
 		w.left += size
@@ -122,18 +147,19 @@ func (w *Writer) nextData(p []byte) []byte {
 // TryWrite implements Sink. If a block is written in part, the last byte of its data counts as
 // unwritten, and Write skips it.
 func (w *Writer) TryWrite(p []byte) (n int, err error) {
-	c := compressors.Get().(*compressor)
-	defer compressors.Put(c)
+	e := w.effortFor(len(p))
+	c := e.compressors.Get().(*compressor)
+	defer e.compressors.Put(c)
 	for n < len(p) {
-		data := w.nextData(p[n:])
-		block := w.encode(c, data)
+		data := w.nextData(p[n:], e.shared)
+		block := w.encode(c, data, e.history)
 		sent, err := w.to.TryWrite(block)
 		if err != nil {
 			return n, err
 		}
-		n += len(data)
+		n, w.taken = n+len(data), min(w.taken+sent, quickAfter)
 		if sent < len(block) {
-			w.unsent = bytes.Clone(block[sent:])
+			w.unsent, w.taken = bytes.Clone(block[sent:]), 0
 			return n - 1, nil
 		}
 	}

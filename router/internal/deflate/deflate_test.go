@@ -59,8 +59,68 @@ func TestDataSurvivesShortWritesAndReads(t *testing.T) {
 	}
 }
 
+// A blockSink records the writes, each of which is one block. While isFull, it takes nothing at once.
+type blockSink struct {
+	blocks [][]byte
+	isFull bool
+}
+
+func (s *blockSink) Write(p []byte) (int, error) {
+	s.blocks = append(s.blocks, bytes.Clone(p))
+	return len(p), nil
+}
+
+func (s *blockSink) TryWrite(p []byte) (int, error) {
+	if s.isFull {
+		return 0, nil
+	}
+	return s.Write(p)
+}
+
+// RT F90b. Only a backlog on a network that keeps up gets large blocks.
+func TestSizeOfBlocks(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	sink := &blockSink{}
+	w := NewWriter(sink)
+	var want, got []byte
+	for _, c := range []struct {
+		name           string
+		isFull         bool
+		frames, blocks int
+	}{
+		{"a new connection", false, 64, 4},
+		{"until the network has proved fast", false, 640, 40},
+		{"a fast network", false, 64, 1},
+		{"a lone message", false, 1, 1},
+		{"the network fills", true, 64, 1},
+		{"a slow network", true, 64, 4},
+		{"after one quick write", false, 64, 4},
+	} {
+		p := make([]byte, 256*c.frames)
+		for i := range p {
+			p[i] = byte(random.IntN(64))
+		}
+		for i := range c.frames {
+			binary.BigEndian.PutUint32(p[256*i:], 256)
+		}
+		sink.isFull, want = c.isFull, append(want, p...)
+		before := len(sink.blocks)
+		n, _ := w.TryWrite(p)
+		if w.Write(p[n:]); len(sink.blocks)-before != c.blocks {
+			t.Errorf("%s: %d blocks, want %d", c.name, len(sink.blocks)-before, c.blocks)
+		}
+	}
+	_, err := new(Reader).Input(bytes.Join(sink.blocks, nil), func(b []byte) (int, error) {
+		got = append(got, b...)
+		return len(b), nil
+	})
+	if err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the data has changed; the error is %v", err)
+	}
+}
+
 func blockOf(w *Writer, data string) []byte {
-	return w.encode(compressors.New().(*compressor), []byte(data))
+	return w.encode(thorough.compressors.New().(*compressor), []byte(data), historySize)
 }
 
 func TestBadBlocks(t *testing.T) {
