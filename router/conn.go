@@ -34,6 +34,7 @@ type Conn struct {
 	routerCapacity uint32 // credit given on each link from another router
 	fixedCapacity  bool   // the capacity is configured, and not a default
 	wire           Wire
+	loss           *lossGauge // nil unless the peer is a router, and wire can measure its loss
 	shard          *shard
 	createdAt      int64          // nanoseconds on the router's clock
 	ownerMark      gate.OwnerMark // random text that starts the names of the connection's temporary nodes
@@ -164,6 +165,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	}
 	if o.Role.OfRouters() {
 		c.locked.fair = &fairOutput{}
+		c.loss = newLossGauge(c.wire)
 		c.locked.probe = &tripProbe{}
 		c.locked.meter = meter.New[meteredUser](r.now())
 	}

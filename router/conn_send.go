@@ -225,6 +225,7 @@ const writePieceSize = 16 << 10
 // writePieces writes out[n:] and inserts urgent frames at frame boundaries. Another router declares
 // a neighbour lost if it does not hear from it in time, however slow the network is.
 func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
+	c.loss.fitUnsent()
 	end := 0 // always a frame boundary in out
 	for n < len(out) {
 		for end < len(out) && end < n+writePieceSize {

@@ -32,6 +32,9 @@ type senderWindow struct {
 	// them, and that it has not settled. The outgoing connections change it.
 	trackedSent atomic.Int32
 
+	// lastHop is the latest connection to another router that a message has left on, or nil.
+	lastHop atomic.Pointer[lossGauge]
+
 	// Owned by the reader.
 	sentOnward  bool // a message has gone to another router
 	sentTracked bool // a presettled message has gone to a router that tracks it
@@ -43,6 +46,9 @@ type senderWindow struct {
 func (w *senderWindow) noteCopyTo(c *Conn, presettled bool) {
 	if c.opts.Role.OfRouters() {
 		w.sentOnward = true
+		if w.lastHop.Load() != c.loss {
+			w.lastHop.Store(c.loss)
+		}
 		w.sentTracked = w.sentTracked || (presettled && c.remote.Load().tracksPresettled)
 	}
 }
@@ -216,6 +222,9 @@ func (lc *lockedConn) resizeWindow(in *inLink) {
 		return
 	}
 	path := window.Path{Base: in.capacity, Onward: w.onward || in.usesQueue(), Upstream: lc.upstreamDelay(), Pool: &lc.r.windows, Budget: lc.r.budget.Limit.Load() / 4}
+	if w.IsFar() {
+		path.HeldUp = max(lc.loss.heldUp(), w.lastHop.Load().heldUp())
+	}
 	w.Resize(path, in.travelling(), lc.r.now())
 	if w.IsFar() || w.size.Load() != 0 {
 		w.size.Store(path.Base + w.Extra())

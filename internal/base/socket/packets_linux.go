@@ -2,17 +2,19 @@ package socket
 
 import (
 	"net"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-func packetsReceived(nc net.Conn) (count uint32) {
+func countPackets(nc net.Conn) (counts packetCounts) {
 	if raw := rawConnOf(nc); raw != nil {
 		_ = raw.Control(func(fd uintptr) {
 			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-				count = info.Data_segs_in
+				counts = packetCounts{received: info.Data_segs_in, outOfOrder: info.Rcv_ooopack, resent: info.Total_retrans,
+					acknowledged: info.Bytes_acked, trip: time.Duration(info.Min_rtt) * time.Microsecond}
 			}
 		})
 	}
-	return count
+	return counts
 }

@@ -4,4 +4,4 @@ package socket
 
 import "net"
 
-func packetsReceived(net.Conn) uint32 { return 0 }
+func countPackets(net.Conn) packetCounts { return packetCounts{} }

@@ -158,10 +158,12 @@ func sendQueueLen(nc net.Conn) (size int) {
 const maxUnsent = 16 << 10
 
 // LimitUnsent caps the unsent bytes in the kernel at maxUnsent. It has an effect only on Linux.
-func LimitUnsent(nc net.Conn) {
+func LimitUnsent(nc net.Conn) { setUnsentLimit(nc, maxUnsent) }
+
+func setUnsentLimit(nc net.Conn, bytes int) {
 	const notSentLowAt = 25 // TCP_NOTSENT_LOWAT
 	if raw := rawConnOf(nc); raw != nil && runtime.GOOS == "linux" {
-		_ = raw.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, notSentLowAt, maxUnsent) })
+		_ = raw.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, notSentLowAt, bytes) })
 	}
 }
 

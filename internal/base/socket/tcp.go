@@ -19,13 +19,14 @@ type TCPConn interface {
 
 // A tcpSocket is the Socket of a plain TCP connection, or of another operating system stream socket.
 type tcpSocket struct {
+	packetGauge
 	nc  net.Conn
 	out rawWriter
 	in  rawReader
 }
 
 func newTCPSocket(nc net.Conn, raw syscall.RawConn) *tcpSocket {
-	s := &tcpSocket{nc: nc}
+	s := &tcpSocket{packetGauge: packetGauge{conn: nc}, nc: nc}
 	s.out.init(raw)
 	return s
 }
@@ -44,9 +45,6 @@ func (s *tcpSocket) CloseWrite() error { return CloseWrite(s.nc) }
 
 // Unread implements Socket.
 func (s *tcpSocket) Unread() bool { return Unread(s.nc) }
-
-// PacketsReceived counts the packets with data, in any order. It is 0 if that is unknown.
-func (s *tcpSocket) PacketsReceived() uint32 { return packetsReceived(s.nc) }
 
 // Untaken implements Socket.
 func (s *tcpSocket) Untaken() int { return sendQueueLen(s.nc) }

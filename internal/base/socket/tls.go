@@ -11,6 +11,7 @@ import (
 // A tlsSocket is the Socket of TLS over TCP. Like a tcpSocket, it waits in one raw read without a buffer, and writes without
 // blocking.
 type tlsSocket struct {
+	packetGauge
 	nc  *tls.Conn
 	tcp *tlsRawConn
 
@@ -26,7 +27,7 @@ func newTLSSocket(nc *tls.Conn, tcp *tlsRawConn, raw syscall.RawConn) *tlsSocket
 	tcp.out.init(raw)
 	tcp.polled = true
 	tcp.mu.Unlock()
-	return &tlsSocket{nc: nc, tcp: tcp}
+	return &tlsSocket{packetGauge: packetGauge{conn: nc}, nc: nc, tcp: tcp}
 }
 
 // TryWrite implements Socket. If the socket fills up while ciphertext is pending, it reports the last encrypted byte as not
@@ -88,9 +89,6 @@ func (s *tlsSocket) CloseWrite() error { return CloseWrite(s.nc) }
 
 // Unread implements Socket.
 func (s *tlsSocket) Unread() bool { return Unread(s.nc) }
-
-// PacketsReceived counts the packets with data, in any order. It is 0 if that is unknown.
-func (s *tlsSocket) PacketsReceived() uint32 { return packetsReceived(s.nc) }
 
 // Untaken implements Socket.
 func (s *tlsSocket) Untaken() int { return sendQueueLen(s.nc) }

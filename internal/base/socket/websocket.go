@@ -67,7 +67,7 @@ func newWebsocketSocket(w *Websocket) Socket {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.lower = low
-	return &websocketSocket{Websocket: w, lower: low}
+	return &websocketSocket{Websocket: w, packetGauge: packetGauge{conn: w.nc}, lower: low}
 }
 
 // LimitFrames keeps the WebSocket frames of nc within the max-frame-size of the peer's open, if nc is a WebSocket. No specification
@@ -226,6 +226,7 @@ func (w *Websocket) SetWriteDeadline(t time.Time) error { return w.nc.SetWriteDe
 // A websocketSocket is the Socket of a Websocket over a polled socket.
 type websocketSocket struct {
 	*Websocket
+	packetGauge
 	lower polledSocket
 }
 
@@ -237,9 +238,6 @@ func (s *websocketSocket) CloseWrite() error { return CloseWrite(s.Websocket) }
 
 // Unread implements Socket.
 func (s *websocketSocket) Unread() bool { return s.lower.Unread() }
-
-// PacketsReceived counts the packets with data, in any order. It is 0 if that is unknown.
-func (s *websocketSocket) PacketsReceived() uint32 { return packetsReceived(s.nc) }
 
 // Untaken implements Socket.
 func (s *websocketSocket) Untaken() int { return s.lower.Untaken() }

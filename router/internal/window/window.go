@@ -2,7 +2,8 @@
 //
 // The window is twice the sender's rate times the shortest time that a message has taken. While the
 // window limits the rate, that doubles it. A full link or a slow consumer does not raise the rate,
-// so growth stops. All times are nanoseconds.
+// so growth stops. A message that waits for a lost packet takes a round trip longer, so the window
+// grows by that much for the share of such messages. All times are nanoseconds.
 package window
 
 import (
@@ -52,9 +53,10 @@ type Window struct {
 
 // A Path describes a sender's route and memory limits, for [Window.Resize].
 type Path struct {
-	Base     uint32 // the sender's credit window when it is not enlarged
-	Onward   bool   // the messages continue to another router, or to a broker, whose disk may be slow
-	Upstream int64  // the round trip between the sender and this router; 0 = unknown
+	Base     uint32  // the sender's credit window when it is not enlarged
+	Onward   bool    // the messages continue to another router, or to a broker, whose disk may be slow
+	Upstream int64   // the round trip between the sender and this router; 0 = unknown
+	HeldUp   float64 // the share of the messages that wait for a lost packet
 	Pool     *Pool
 	Budget   int64 // the limit for the whole pool, in bytes
 }
@@ -131,7 +133,7 @@ func (w *Window) Resize(p Path, pending int, now int64) {
 	var wanted int64
 	w.far = p.Upstream >= near || (p.Onward && delay >= near)
 	if w.far {
-		wanted = int64(2 * float64(done-w.roundDone) * float64(delay) / float64(round))
+		wanted = int64((2 + p.HeldUp) * float64(done-w.roundDone) * float64(delay) / float64(round))
 	}
 	w.roundDone, w.roundAt = done, now
 	w.approach(w.atPresentSize(min(wanted, MaxMessages)), p)

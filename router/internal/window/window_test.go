@@ -56,6 +56,16 @@ func TestWindowOfEachPath(t *testing.T) {
 	}
 }
 
+// RT E46b
+func TestWindowCoversTheWaitForLostPackets(t *testing.T) {
+	for heldUp, want := range map[float64]int{0: 2000, 0.5: 2500, 1: 3000} {
+		p := Path{Base: 250, Onward: true, HeldUp: heldUp, Pool: new(Pool), Budget: 1 << 30}
+		if got := drive(new(Window), p, 100*time.Millisecond, 10, 100); got < want*95/100 || got > want*105/100 {
+			t.Errorf("if %v of the messages wait, the window is %d, want %d", heldUp, got, want)
+		}
+	}
+}
+
 func TestWindowsShareTheirBudget(t *testing.T) {
 	p := Path{Base: 250, Onward: true, Pool: new(Pool), Budget: 4 << 20}
 	for range 20 {
