@@ -52,21 +52,18 @@ func (c *conn) takeOutput() (out []byte, ok bool) {
 // does not block: if the socket is full, a new goroutine continues.
 func (c *conn) write(out []byte) {
 	for {
-		n, err := 0, error(nil)
-		if len(out) > 0 {
-			n, err = c.wire.tryWrite(out)
-		}
-		if err == nil && n < len(out) {
+		buf, n, err := c.wire.tryWrite(out)
+		if err == nil && n < len(buf) {
 			go func() {
-				_, err := c.wire.nc.Write(out[n:])
-				if next, ok := c.finishWrite(out, err); ok {
+				_, err := c.wire.nc.Write(buf[n:])
+				if next, ok := c.finishWrite(buf, err); ok {
 					c.write(next)
 				}
 			}()
 			return
 		}
 		var ok bool
-		out, ok = c.finishWrite(out, err)
+		out, ok = c.finishWrite(buf, err)
 		if !ok {
 			return
 		}

@@ -110,12 +110,19 @@ func newWire(nc net.Conn) wire {
 	return w
 }
 
-// tryWrite writes as much of p as possible without blocking, which may be nothing.
-func (w *wire) tryWrite(p []byte) (n int, err error) {
-	if w.writer == nil {
-		return 0, nil
+// tryWrite writes as much of p as possible without blocking, which may be nothing. The caller continues
+// with buf[n:]. buf is p, or an empty buffer if the connection has taken p itself.
+func (w *wire) tryWrite(p []byte) (buf []byte, n int, err error) {
+	if w.writer == nil || len(p) == 0 {
+		return p, 0, nil
 	}
-	return w.writer.TryWrite(p)
+	if x, can := w.polled.(socket.Exchanger); can {
+		if empty, ok := x.TryExchange(p); ok {
+			return empty, 0, nil
+		}
+	}
+	n, err = w.writer.TryWrite(p)
+	return p, n, err
 }
 
 // read passes incoming bytes to input until a read or input fails.

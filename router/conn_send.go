@@ -131,7 +131,8 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 		lc.writingBytes = len(out)
 		sink := lc.nextSink()
 		lc.unlock()
-		n, err := sink.TryWrite(out)
+		size := len(out)
+		out, n, err := lc.tryWrite(sink, out)
 		if err == nil && n < len(out) {
 			lc.r.writers.Add(1)
 			go lc.writeBlocking(sink, out, n, lc.opts.Role.OfRouters() && !urgent)
@@ -150,8 +151,27 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 			lc.eng.OutWritten()
 		}
 		lc.reuseBuffer(out)
-		lc.refill(len(out), 0, b)
+		lc.refill(size, 0, b)
 	}
+}
+
+// An exchanger is a Wire that may take a whole buffer, in exchange for an empty one.
+type exchanger interface {
+	TryExchange(p []byte) (empty []byte, ok bool)
+}
+
+// tryWrite writes as much of p as possible without blocking. The caller continues with buf[n:]. buf is
+// p, or an empty buffer if the pipe to an embedded broker has taken p itself.
+func (c *Conn) tryWrite(sink deflate.Sink, p []byte) (buf []byte, n int, err error) {
+	if c.opts.Broker != "" {
+		if x, can := sink.(exchanger); can {
+			if empty, ok := x.TryExchange(p); ok {
+				return empty, 0, nil
+			}
+		}
+	}
+	n, err = sink.TryWrite(p)
+	return p, n, err
 }
 
 // refill encodes waiting transfers into the output space that a write has freed. written is the

@@ -16,8 +16,9 @@ const (
 	readersPerCPU = 4
 )
 
-// readBufferSize is how much is read from a socket at once.
-const readBufferSize = 128 << 10
+// readBufferSize is how much is read from a socket at once. A message that spans two reads is copied
+// once more.
+const readBufferSize = 256 << 10
 
 var readBuffers = sync.Pool{New: func() any { return new([readBufferSize]byte) }}
 

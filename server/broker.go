@@ -15,6 +15,7 @@ import (
 	"qdrouter/broker/store"
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/base/socket"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
@@ -151,6 +152,7 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 			}
 			admit()
 			ours, theirs := transport.NewPipe()
+			socket.AllowExchange(ours)
 			served := make(chan struct{})
 			go func() {
 				defer close(served)

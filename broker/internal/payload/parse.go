@@ -68,7 +68,9 @@ func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates boo
 	case own:
 		m.Payload = payload
 	default:
-		m.Payload = append(make([]byte, 0, len(payload)), payload...)
+		own := make([]byte, len(payload)) // the compiler does not clear a slice that is overwritten at once
+		copy(own, payload)
+		m.Payload = own
 	}
 	m.Size = uint32(len(m.Payload))
 	return nil

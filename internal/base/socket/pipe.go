@@ -41,8 +41,10 @@ type pipeBuffer struct {
 	b            []byte
 	offset       int // offset of the first unread byte in b
 	capacity     int
-	writerClosed bool // the writing end is closed; the remaining data can still be read
-	readerClosed bool // the reading end is closed
+	exchanges    bool   // see AllowExchange; constant while the pipe is in use
+	taken        []byte // the buffer that the reader has got from take
+	writerClosed bool   // the writing end is closed; the remaining data can still be read
+	readerClosed bool   // the reading end is closed
 
 	readDeadline, writeDeadline deadline
 }
@@ -266,5 +268,9 @@ func (s pipeSocket) Unread() bool { return s.in.buffered() > 0 }
 func (s pipeSocket) Untaken() int { return s.out.buffered() }
 
 func (s pipeSocket) ReadLoop(c Receiver, rest []byte) error {
-	return pollLoop(s.in, func(_ uintptr, p []byte) (int, error) { return s.in.tryRead(p) }, c, rest)
+	r := &readLoop{c: c, read: func(_ uintptr, p []byte) (int, error) { return s.in.tryRead(p) }, rest: rest}
+	if s.in.exchanges {
+		r.take = s.in.take
+	}
+	return r.run(s.in)
 }

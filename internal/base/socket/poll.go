@@ -15,7 +15,10 @@ type poller interface {
 // pollLoop passes rest and then the data from read to c, until read or c.Input fails. read must not block, and returns
 // syscall.EAGAIN if no data is available. The runtime's poller is edge-triggered, so the loop waits only after such a read.
 func pollLoop(raw poller, read func(fd uintptr, p []byte) (int, error), c Receiver, rest []byte) error {
-	r := &readLoop{c: c, read: read, rest: rest}
+	return (&readLoop{c: c, read: read, rest: rest}).run(raw)
+}
+
+func (r *readLoop) run(raw poller) error {
 	_, r.overTCP = raw.(syscall.RawConn)
 	err := raw.Read(func(fd uintptr) bool {
 		for r.takeTurn(fd) {
@@ -32,9 +35,10 @@ const readsPerTurn = 4
 type readLoop struct {
 	c       Receiver
 	read    func(fd uintptr, p []byte) (int, error)
-	overTCP bool            // false for a pipe
-	rest    []byte          // an incomplete frame, between turns
-	pooled  *bufpool.Buffer // holds rest; nil if rest is not pooled
+	take    func() ([]byte, error) // reads without a copy; nil if the connection cannot
+	overTCP bool                   // false for a pipe
+	rest    []byte                 // an incomplete frame, between turns
+	pooled  *bufpool.Buffer        // holds rest; nil if rest is not pooled
 	err     error
 }
 
@@ -53,7 +57,7 @@ func (r *readLoop) takeTurn(fd uintptr) (again bool) {
 		if n == len(buf) {
 			buf = doubleBuffer(buf)
 		}
-		m, err := r.read(fd, buf[n:])
+		data, err := r.next(fd, buf, n)
 		if err != nil {
 			if err != syscall.EAGAIN {
 				r.err = err
@@ -62,8 +66,11 @@ func (r *readLoop) takeTurn(fd uintptr) (again bool) {
 		}
 		c.Begin()
 		var used int
-		used, r.err = c.Input(buf[:n+m])
-		n = copy(buf, buf[used:n+m])
+		used, r.err = c.Input(data)
+		if n = len(data) - used; n > len(buf) {
+			buf = make([]byte, 2*n)
+		}
+		copy(buf, data[used:])
 		again = r.err == nil && reads%readsPerTurn == 0 && c.BufferWanted()
 	}
 	c.End()
@@ -75,6 +82,15 @@ func (r *readLoop) takeTurn(fd uintptr) (again bool) {
 	}
 	c.ReturnBuffer()
 	return again
+}
+
+// next returns the incomplete frame buf[:n], followed by new data.
+func (r *readLoop) next(fd uintptr, buf []byte, n int) ([]byte, error) {
+	if n == 0 && r.take != nil {
+		return r.take()
+	}
+	m, err := r.read(fd, buf[n:])
+	return buf[:n+max(m, 0)], err
 }
 
 // savePartialFrame copies an incomplete frame out of the read buffer.
