@@ -17,6 +17,7 @@ import (
 type batch struct {
 	work      []connWork
 	used      int           // the number of elements of work that are in use
+	latest    *connWork     // the element of work that workFor has returned last, or nil
 	pending   []int         // indexes into work of the connections that run must visit
 	workIndex map[*Conn]int // indexes into work; used only above fewConnections
 	now       int64         // nanoseconds on the router's clock
@@ -235,6 +236,14 @@ func (b *batch) setTime(now int64) { b.now, b.second = now, uint32(now/1e9) }
 
 // workFor returns the pending work for a connection and schedules the connection for run.
 func (b *batch) workFor(c *Conn) *connWork {
+	if w := b.latest; w != nil && w.c == c && w.queued {
+		return w
+	}
+	return b.switchWork(c)
+}
+
+// switchWork is workFor for another connection than that of the previous call.
+func (b *batch) switchWork(c *Conn) *connWork {
 	i := int(c.workHint.Load())
 	if i >= b.used || b.work[i].c != c { // the hint is stale or comes from another batch
 		i = b.findOrAddWork(c)
@@ -244,6 +253,7 @@ func (b *batch) workFor(c *Conn) *connWork {
 		w.queued = true
 		b.pending = append(b.pending, i)
 	}
+	b.latest = w
 	return w
 }
 
@@ -359,9 +369,11 @@ func sameRaw(a, b amqp.Raw) bool {
 // returnCredit queues one credit for a sender. With noPath the credit is withheld instead.
 func (b *batch) returnCredit(in *inLink, noPath bool) {
 	w := b.workFor(in.conn)
-	if n := len(w.credits); n > 0 && w.credits[n-1] == (inCredit{in: in, n: w.credits[n-1].n, noPath: noPath}) {
-		w.credits[n-1].n++
-		return
+	if n := len(w.credits); n > 0 {
+		if k := &w.credits[n-1]; k.in == in && k.noPath == noPath && !k.dropped && !k.unresponsive.Set && !k.large.Set {
+			k.n++
+			return
+		}
 	}
 	w.credits = append(w.credits, inCredit{in: in, n: 1, noPath: noPath})
 }

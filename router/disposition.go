@@ -63,7 +63,9 @@ func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				if acceptedOutsideTransaction {
 					dc.out.consumeOutsideTransactions()
 				}
-				fh.reportProgress(dc, state, code)
+				if dc.out.usesQueue() || sess.resume != nil {
+					fh.reportProgress(dc, state, code)
+				}
 				fh.locked.handleReceiverDisposition(dc, state, code, d.Settled, &run, fh.reader.b)
 			}
 			fh.locked.flushSettleRun(&run, fh.reader.b.second)

@@ -158,7 +158,9 @@ func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 		cr.r.sendCopy(l, s, creditTo, cr.b)
 		creditTo = creditHold{}
 	}
-	cr.b.releaseHold(creditTo)
+	if creditTo.isSet() { // no copy has taken it
+		cr.b.releaseHold(creditTo)
+	}
 }
 
 // countOffered counts m as offered to the address a, which may be nil, and arranges for its outcome
