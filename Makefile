@@ -30,7 +30,7 @@ NPM_STAMP := node_modules/.package-lock.json
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-releases compare test-old-tools test-packages test-monitoring
 .PHONY: test-all simulation interop-tools
-.PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-distance bench-limits bench-maintenance bench-network bench-queues bench-turns clients python-client cpp-client java proxies rabbitmq prometheus chromium
+.PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-distance bench-limits bench-maintenance bench-network bench-queues bench-steady bench-turns clients python-client cpp-client java proxies rabbitmq prometheus chromium
 
 ##@ Build
 
