@@ -24,6 +24,9 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	if isCounted {
 		state.Bytes = in.flightBytes()
 	}
+	if a == nil { // an anonymous sender's other messages may go to other addresses
+		a, hasMoved, w.large.hasEnded = w.large.to, w.large.hasEnded, false
+	}
 	if a != nil {
 		state.AddressMovedAt = a.movedAt.Load()
 		if hasMoved {
@@ -49,6 +52,9 @@ func (in *inLink) flightBytes() int64 {
 type largeMessages struct {
 	sizes map[amqp.Serial]int // by delivery id
 	bytes int64               // the sum of sizes
+
+	to       *addressEntry // the address of the latest, which stands for that of an anonymous sender
+	hasEnded bool          // one has ended since the flight was last updated
 }
 
 // minLargeSize is the size in bytes from which largeMessages counts a message.
@@ -65,8 +71,11 @@ func (l *largeMessages) set(id amqp.Serial, size int) {
 
 // remove forgets a message that no longer holds credit, if it is known.
 func (l *largeMessages) remove(id amqp.Serial) {
-	if len(l.sizes) > 0 {
-		l.bytes -= int64(l.sizes[id])
+	if len(l.sizes) == 0 {
+		return
+	}
+	if size, ok := l.sizes[id]; ok {
+		l.bytes, l.hasEnded = l.bytes-int64(size), true
 		delete(l.sizes, id)
 	}
 }
@@ -95,7 +104,7 @@ func (cr *connReader) countLarge(l *leg, hold *creditHold) {
 	hold.id, hold.isLarge = m.id, true
 	lc := cr.lock()
 	defer lc.unlock()
-	m.in.window.onward = true
+	m.in.window.onward, m.in.window.large.to = true, l.a
 	m.in.window.large.set(m.id, flightSize(len(m.payload), !m.incomplete))
 	lc.updateFlight(m.in, false)
 }

@@ -47,13 +47,14 @@ func TestEveryBurstWaitsAtEveryBottleneck(t *testing.T) {
 		"second link":      {slow, atEdge, atCentre, false},
 	} {
 		for name, b := range map[string]burst{
-			"two links":           {clients: 6, count: 70, size: 60_000, aside: "link", presettled: true},
-			"two addresses":       {clients: 30, count: 8, size: 120_000, aside: "anonymous"},
-			"many clients":        {clients: 60, count: 4, size: 120_000},
-			"many light clients":  {clients: 250, count: 10, size: 10_000},
-			"many consumers":      {clients: 50, count: 16, size: 30_000, ownSinks: true},
-			"mixed sizes":         {clients: 40, count: 4, size: 60_000, streamed: 400_000},
-			"streamed presettled": {clients: 20, count: 2, size: 1_000_000, presettled: true},
+			"two links":              {clients: 6, count: 70, size: 60_000, aside: "link", presettled: true},
+			"two addresses":          {clients: 30, count: 8, size: 120_000, aside: "anonymous"},
+			"many anonymous clients": {clients: 60, count: 4, size: 120_000, aside: "anonymous"},
+			"many clients":           {clients: 60, count: 4, size: 120_000},
+			"many light clients":     {clients: 250, count: 10, size: 10_000},
+			"many consumers":         {clients: 50, count: 16, size: 30_000, ownSinks: true},
+			"mixed sizes":            {clients: 40, count: 4, size: 60_000, streamed: 400_000},
+			"streamed presettled":    {clients: 20, count: 2, size: 1_000_000, presettled: true},
 		} {
 			Simulated(t, where+"/"+name, func(t *Simulation) { b.run(startChain(t, at.line), at) })
 		}
