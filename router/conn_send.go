@@ -129,7 +129,7 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 		}
 		lc.writing = true
 		lc.writingBytes = len(out)
-		sink := lc.nextSink()
+		sink := lc.nextSink(b.now)
 		lc.unlock()
 		size := len(out)
 		out, n, err := lc.tryWrite(sink, out)

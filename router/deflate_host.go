@@ -40,8 +40,9 @@ func (c *Conn) compression() string {
 
 // nextSink returns the writer for the next output buffer: the compressor or the socket. The first
 // buffer after compression is agreed is not compressed, because it may contain the router's open.
-func (lc *lockedConn) nextSink() deflate.Sink {
+func (lc *lockedConn) nextSink(now int64) deflate.Sink {
 	if lc.deflater != nil {
+		lc.deflater.SetTime(now)
 		return lc.deflater
 	}
 	if lc.remote.Load().compresses {

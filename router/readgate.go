@@ -54,6 +54,9 @@ func (c *Conn) BorrowBuffer() []byte {
 		return c.reader.small.B[:smallReadSize]
 	}
 	c.reader.borrowed = readBuffers.Get().(*[readBufferSize]byte)
+	if c.r.budget.Share() < 4*readBufferSize { // several reads may pass before their clients can be paused
+		return c.reader.borrowed[:readBufferSize/2]
+	}
 	return c.reader.borrowed[:]
 }
 

@@ -38,6 +38,9 @@ const samplePeriod = 500 * time.Millisecond
 // trip. The kernel then sends in bursts, and a writer cannot refill maxUnsent in time, so the limit
 // rises to the bytes of a third of a round trip.
 func lossBetween(a, b packetCounts, elapsed time.Duration) loss {
+	if b == (packetCounts{}) { // the connection has ended
+		return loss{unsent: maxUnsent}
+	}
 	trips := b.trip.Seconds() / elapsed.Seconds()
 	sent := min(float64(b.resent-a.resent)*trips, 1)
 	received := float64(b.outOfOrder-a.outOfOrder) / float64(max(b.received-a.received, 1))

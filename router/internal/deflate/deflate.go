@@ -33,21 +33,22 @@ const (
 type effort struct {
 	// shared bounds the frames that share a block, in bytes, because the first cannot be read until the
 	// last has arrived.
-	shared int
-	// history is how many bytes of the dictionary the compressor indexes for each block.
-	history     int
+	shared      int
 	compressors *sync.Pool
 }
 
-// The network limits the rate if it has recently made the Writer wait, and bytes then matter most.
-// Otherwise the CPU limits the rate of a backlog.
+// Bytes matter most, because a link may be slow or metered. Only a flood that the network takes without
+// a wait gets the quick effort, because the CPU would limit its rate.
 var (
-	thorough = effort{4 << 10, historySize, compressorsOf(6)}
-	quick    = effort{maxBlock, 1 << 10, compressorsOf(1)}
+	thorough = effort{4 << 10, compressorsOf(6)}
+	quick    = effort{maxBlock, compressorsOf(1)}
 )
 
-// quickAfter is how many bytes the network must have taken without a wait before the effort is quick.
-const quickAfter = 64 << 10
+// The input is a flood while it is floodBytes ahead of a rate of 4 MB a second.
+const (
+	floodBytes   = 1 << 20
+	nanosPerByte = 250
+)
 
 // ErrBadBlock closes a connection whose peer has sent a malformed or oversized block.
 var ErrBadBlock = &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "a compressed block is damaged or too large"}
@@ -78,12 +79,20 @@ type Writer struct {
 	history history
 	unsent  []byte // the end of a block after a short TryWrite
 	saved   int
-	taken   int // bytes that the Sink has taken since its last short TryWrite, up to quickAfter
+	ahead   int // by how many bytes the input is ahead of a flood's rate; 0 after a short TryWrite
+	now     int64
 	left    int // bytes of a large frame that are not in a block yet
 }
 
 // NewWriter returns a Writer that writes to the Sink to. Its input must consist of whole frames.
 func NewWriter(to Sink) *Writer { return &Writer{to: to} }
+
+// SetTime tells the Writer the time of the next writes, in nanoseconds.
+func (w *Writer) SetTime(now int64) {
+	if now > w.now {
+		w.ahead, w.now = int(max(int64(w.ahead)-(now-w.now)/nanosPerByte, 0)), now
+	}
+}
 
 // TakeSaved returns by how many bytes the output has been shorter than the input since the previous
 // call.
@@ -104,19 +113,19 @@ func compressorsOf(level int) *sync.Pool {
 	}}
 }
 
-// effortFor returns the effort for n bytes of output.
+// effortFor returns the effort for a write of n bytes. A short write shows that there is no backlog.
 func (w *Writer) effortFor(n int) *effort {
-	if n > thorough.shared && w.taken >= quickAfter {
+	if n >= maxBlock && w.ahead >= floodBytes {
 		return &quick
 	}
 	return &thorough
 }
 
 // encode returns the block for data, which is valid until c is used again.
-func (w *Writer) encode(c *compressor, data []byte, history int) []byte {
+func (w *Writer) encode(c *compressor, data []byte) []byte {
 	c.out.Reset()
 	c.out.Write(make([]byte, headerSize))
-	c.flate.ResetDict(&c.out, w.history[max(len(w.history)-history, 0):])
+	c.flate.ResetDict(&c.out, w.history)
 	c.flate.Write(data) // a bytes.Buffer does not fail
 	c.flate.Close()
 	block, flags := c.out.Bytes(), isBlock|isDeflated
@@ -152,14 +161,14 @@ func (w *Writer) TryWrite(p []byte) (n int, err error) {
 	defer e.compressors.Put(c)
 	for n < len(p) {
 		data := w.nextData(p[n:], e.shared)
-		block := w.encode(c, data, e.history)
+		block := w.encode(c, data)
 		sent, err := w.to.TryWrite(block)
 		if err != nil {
 			return n, err
 		}
-		n, w.taken = n+len(data), min(w.taken+sent, quickAfter)
+		n, w.ahead = n+len(data), min(w.ahead+len(data), 2*floodBytes)
 		if sent < len(block) {
-			w.unsent, w.taken = bytes.Clone(block[sent:]), 0
+			w.unsent, w.ahead = bytes.Clone(block[sent:]), 0
 			return n - 1, nil
 		}
 	}

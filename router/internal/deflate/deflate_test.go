@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 )
 
 // A fullSink often takes only a part of a TryWrite.
@@ -77,7 +78,7 @@ func (s *blockSink) TryWrite(p []byte) (int, error) {
 	return s.Write(p)
 }
 
-// RT F90b. Only a backlog on a network that keeps up gets large blocks.
+// RT F90b. Only a flood on a network that keeps up gets large blocks.
 func TestSizeOfBlocks(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	sink := &blockSink{}
@@ -85,17 +86,22 @@ func TestSizeOfBlocks(t *testing.T) {
 	var want, got []byte
 	for _, c := range []struct {
 		name           string
+		at             time.Duration
 		isFull         bool
 		frames, blocks int
 	}{
-		{"a new connection", false, 64, 4},
-		{"until the network has proved fast", false, 640, 40},
-		{"a fast network", false, 64, 1},
-		{"a lone message", false, 1, 1},
-		{"the network fills", true, 64, 1},
-		{"a slow network", true, 64, 4},
-		{"after one quick write", false, 64, 4},
+		{"a burst", 0, false, 3840, 240},
+		{"another burst, later", time.Second, false, 3840, 240},
+		{"a flood begins", time.Second, false, 640, 40},
+		{"a flood", time.Second, false, 64, 1},
+		{"no backlog", time.Second, false, 32, 2},
+		{"a lone message", time.Second, false, 1, 1},
+		{"the flood has ended", 2 * time.Second, false, 64, 4},
+		{"another flood begins", 2 * time.Second, false, 4096, 256},
+		{"the network fills", 2 * time.Second, true, 64, 1},
+		{"a slow network", 2 * time.Second, true, 64, 4},
 	} {
+		w.SetTime(int64(c.at))
 		p := make([]byte, 256*c.frames)
 		for i := range p {
 			p[i] = byte(random.IntN(64))
@@ -120,7 +126,7 @@ func TestSizeOfBlocks(t *testing.T) {
 }
 
 func blockOf(w *Writer, data string) []byte {
-	return w.encode(thorough.compressors.New().(*compressor), []byte(data), historySize)
+	return w.encode(thorough.compressors.New().(*compressor), []byte(data))
 }
 
 func TestBadBlocks(t *testing.T) {
