@@ -1,6 +1,7 @@
 package router
 
 import (
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -24,14 +25,16 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	if isCounted {
 		state.Bytes = in.flightBytes()
 	}
-	if a == nil { // an anonymous sender's other messages may go to other addresses
-		a, hasMoved, w.large.hasEnded = w.large.to, w.large.hasEnded, false
-	}
+	ended, awaited := w.large.ended, w.large.latest // an anonymous sender's messages each have their own address
 	if a != nil {
-		state.AddressMovedAt = a.movedAt.Load()
-		if hasMoved {
-			a.noteMoved(state.Now)
-		}
+		ended, awaited = &a.movedAt, &a.movedAt
+	}
+	if awaited != nil {
+		state.AddressMovedAt = awaited.Load()
+	}
+	if hasMoved && ended != nil {
+		ended.note(state.Now)
+		w.large.ended = nil
 	}
 	w.flight.Update(&lc.r.budget, state)
 	if lc.r.budget.FlightsTight() {
@@ -50,11 +53,15 @@ func (in *inLink) flightBytes() int64 {
 // largeMessages has the sizes of a sender's large messages that have gone to another router, and hold
 // credit. The sender's mean size would serve only if its messages were alike.
 type largeMessages struct {
-	sizes map[amqp.Serial]int // by delivery id
-	bytes int64               // the sum of sizes
+	sizes map[amqp.Serial]largeMessage // by delivery id
+	bytes int64                        // the sum of sizes
 
-	to       *addressEntry // the address of the latest, which stands for that of an anonymous sender
-	hasEnded bool          // one has ended since the flight was last updated
+	latest, ended *movement // of the address of the latest message, and of the last one that has ended
+}
+
+type largeMessage struct {
+	size    int
+	movedAt *movement // of its address
 }
 
 // minLargeSize is the size in bytes from which largeMessages counts a message.
@@ -63,10 +70,14 @@ const minLargeSize = 4 << 10
 // set records the size of a message, in place of any earlier one.
 func (l *largeMessages) set(id amqp.Serial, size int) {
 	if l.sizes == nil {
-		l.sizes = map[amqp.Serial]int{}
+		l.sizes = map[amqp.Serial]largeMessage{}
 	}
-	l.bytes += int64(size - l.sizes[id])
-	l.sizes[id] = size
+	m, ok := l.sizes[id]
+	if !ok {
+		m.movedAt = l.latest
+	}
+	l.bytes += int64(size - m.size)
+	l.sizes[id] = largeMessage{size, m.movedAt}
 }
 
 // remove forgets a message that no longer holds credit, if it is known.
@@ -74,8 +85,8 @@ func (l *largeMessages) remove(id amqp.Serial) {
 	if len(l.sizes) == 0 {
 		return
 	}
-	if size, ok := l.sizes[id]; ok {
-		l.bytes, l.hasEnded = l.bytes-int64(size), true
+	if m, ok := l.sizes[id]; ok {
+		l.bytes, l.ended = l.bytes-int64(m.size), m.movedAt
 		delete(l.sizes, id)
 	}
 }
@@ -104,7 +115,10 @@ func (cr *connReader) countLarge(l *leg, hold *creditHold) {
 	hold.id, hold.isLarge = m.id, true
 	lc := cr.lock()
 	defer lc.unlock()
-	m.in.window.onward, m.in.window.large.to = true, l.a
+	m.in.window.onward, m.in.window.large.latest = true, &l.a.movedAt
+	if l.a == m.in.beyond { // the uplink stands for many addresses
+		m.in.window.large.latest = &cr.r.movedBeyond[int(m.toHash)%len(cr.r.movedBeyond)]
+	}
 	m.in.window.large.set(m.id, flightSize(len(m.payload), !m.incomplete))
 	lc.updateFlight(m.in, false)
 }
@@ -168,14 +182,23 @@ func (in *inLink) hasFullFlight(n, ahead int, now int64) bool {
 	return in.countsFlight() && !lc.isReceiving(now) && in.window.flight.Pauses(&lc.r.budget, int64(n), int64(ahead))
 }
 
-// movedAtStep is the precision of addressEntry.movedAt, in nanoseconds. All senders of an address
-// share that field, so they write it rarely.
-const movedAtStep = int64(100 * time.Millisecond)
+// A movement is about when an address has last taken a message, on the router's clock.
+type movement struct{ atomic.Int64 }
+
+// movementStep is the precision of a movement, in nanoseconds. All senders of an address share it, so
+// they write it rarely.
+const movementStep = int64(100 * time.Millisecond)
+
+func (m *movement) note(now int64) {
+	if now-m.Load() > movementStep {
+		m.Store(now)
+	}
+}
 
 // noteMoved records that the address is taking messages. a may be nil.
 func (a *addressEntry) noteMoved(now int64) {
-	if a != nil && now-a.movedAt.Load() > movedAtStep {
-		a.movedAt.Store(now)
+	if a != nil {
+		a.movedAt.note(now)
 	}
 }
 

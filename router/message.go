@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"hash/crc32"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -28,9 +29,10 @@ type message struct {
 	// held means that the message is not routed now, but buffered by the router until its queue can
 	// take it.
 	held          bool
-	rationed      bool // the sender has less credit than its queue offers, so credit must be returned here
-	wasPresettled bool // the sender has settled the message, but it travels unsettled to its queue
-	viaExchange   bool // the message went through an exchange, so the router accepts it (RT X5)
+	rationed      bool   // the sender has less credit than its queue offers, so credit must be returned here
+	wasPresettled bool   // the sender has settled the message, but it travels unsettled to its queue
+	viaExchange   bool   // the message went through an exchange, so the router accepts it (RT X5)
+	toHash        uint16 // at an edge router, the hash of an anonymous message's address
 	state         amqp.Raw
 	payload       []byte
 	startedAt     int64     // arrival of the first frame, on the router's clock; 0 = now
@@ -129,7 +131,7 @@ func (m *message) reuseParse(before *message) bool {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
-	m.route = before.route
+	m.route, m.toHash = before.route, before.toHash
 	m.delayed = before.delayed
 	return true
 }
@@ -234,6 +236,9 @@ func (cr *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 		return
 	}
 	in := m.in
+	if in.beyond != nil {
+		m.toHash = uint16(crc32.ChecksumIEEE(to))
+	}
 	if in.toQueues && phase == 0 {
 		m.route = cr.cachedRoute(in, to)
 		if m.route != nil {

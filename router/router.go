@@ -91,6 +91,8 @@ type Router struct {
 	nodesView atomic.Pointer[knownNodes]
 	maxHops   atomic.Int32 // the topology radius
 
+	movedBeyond [1024]movement // of the addresses that an edge router reaches through its anonymous uplink, by hash
+
 	uplink uplinkStatus // the state of the connection to the interior router; set on edge routers only
 
 	neighbours atomic.Int32 // connections with a control link, which are the consumers of qdhello

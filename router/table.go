@@ -29,7 +29,7 @@ type addressEntry struct {
 
 	containers     atomic.Int32 // connections that serve a link route
 	queueConsumers atomic.Int32 // clients that receive from the queue of this name through broker links
-	movedAt        atomic.Int64 // about when a local sender's message last ended at another router, left for its queue or was accepted there
+	movedAt        movement     // about when a local sender's message last ended at another router, left for its queue or was accepted there
 	controlOnly    bool         // accepts messages only from control links (RT E42)
 	waiting        waitingLinks
 	outstanding    sync.Map // maps neighbour.index to the *remoteLoad of that neighbour (RT F25)
