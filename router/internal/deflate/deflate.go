@@ -113,9 +113,8 @@ func compressorsOf(level int) *sync.Pool {
 	}}
 }
 
-// effortFor returns the effort for a write of n bytes. A short write shows that there is no backlog.
-func (w *Writer) effortFor(n int) *effort {
-	if n >= maxBlock && w.ahead >= floodBytes {
+func (w *Writer) effort() *effort {
+	if w.ahead >= floodBytes {
 		return &quick
 	}
 	return &thorough
@@ -156,7 +155,7 @@ func (w *Writer) nextData(p []byte, shared int) []byte {
 // TryWrite implements Sink. If a block is written in part, the last byte of its data counts as
 // unwritten, and Write skips it.
 func (w *Writer) TryWrite(p []byte) (n int, err error) {
-	e := w.effortFor(len(p))
+	e := w.effort()
 	c := e.compressors.Get().(*compressor)
 	defer e.compressors.Put(c)
 	for n < len(p) {

@@ -94,7 +94,6 @@ func TestSizeOfBlocks(t *testing.T) {
 		{"another burst, later", time.Second, false, 3840, 240},
 		{"a flood begins", time.Second, false, 640, 40},
 		{"a flood", time.Second, false, 64, 1},
-		{"no backlog", time.Second, false, 32, 2},
 		{"a lone message", time.Second, false, 1, 1},
 		{"the flood has ended", 2 * time.Second, false, 64, 4},
 		{"another flood begins", 2 * time.Second, false, 4096, 256},
