@@ -82,5 +82,5 @@ func (r *run) reportStale(isDue func(problem.Listed) bool) {
 // lingers reports whether a problem stays for up to problem.Window: it is an incident, or is judged by a queue's recent traffic.
 func lingers(p *problem.Listed) bool {
 	return !p.Last.IsZero() || slices.Contains([]problem.Kind{problem.MessagesRefused, problem.MessagesRejected, problem.MessagesExpired,
-		problem.MessagesDisplaced, problem.MessageFails, problem.Unmatched, problem.NoConsumer}, p.Kind)
+		problem.MessagesDisplaced, problem.QueueDrops, problem.MessageFails, problem.Unmatched, problem.NoConsumer}, p.Kind)
 }

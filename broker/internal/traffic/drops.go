@@ -10,6 +10,8 @@ const (
 	minLossyIntervals = 3  // a queue keeps dropping messages if it has had this many lossy intervals
 	minDrops          = 5  // fewer dropped messages are not a large share
 	recoveryMessages  = 20 // a queue has recovered when this many have left it since its last lossy interval
+
+	listedFor = 5 * time.Minute // after the last lossy interval, at most
 )
 
 // Drops counts, by reason, the messages that a queue has dropped because it has no expiry or
@@ -64,5 +66,5 @@ func (w *DropWindow) EndInterval(total Drops, left int32, now time.Duration) {
 func (w DropWindow) Read(now time.Duration) (s Share, lasts bool) {
 	s.Drops = w.ended.minus(w.start)
 	s.Left = max(w.left, s.Sum()) // a dropped message leaves only when the store has committed that
-	return s, s.IsLarge() && w.lossy >= minLossyIntervals && w.leftSince < recoveryMessages && now-w.lossyAt < problem.Window
+	return s, s.IsLarge() && w.lossy >= minLossyIntervals && w.leftSince < recoveryMessages && now-w.lossyAt < listedFor
 }

@@ -30,7 +30,7 @@ func TestALargeShareOfDropsLastsUntilTheQueueRecovers(t *testing.T) {
 		"repaired for long":    {slices.Concat(half, times(2, step{10, 0}), idle(15*time.Minute)), 0, false},
 		"repaired and busy":    {slices.Concat(half, times(1, step{300, 2})), 0, false},
 		"half of each burst":   {times(3, step{100, 0}, step{0, 100}), 300, true},
-		"idle since":           {slices.Concat(half, idle(15*time.Minute)), 30, false},
+		"idle since":           {slices.Concat(half, idle(5*time.Minute)), 30, false},
 	} {
 		var w DropWindow
 		var total Drops

@@ -72,7 +72,7 @@ func TestPartialLossIsCountedAndWarnsUnlessIntended(t *testing.T) {
 			}
 			t.ExpectReport(r, "doctor", c.doctor, "FAIL +Address x")
 			if c.doctor == warns {
-				time.Sleep(16 * time.Minute)
+				time.Sleep(6 * time.Minute)
 				t.ExpectReport(r, "doctor", "no router lists", "has dropped")
 			}
 		})
