@@ -17,8 +17,8 @@ const (
 )
 
 // readBufferSize is how much is read from a socket at once. A message that spans two reads is copied
-// once more.
-const readBufferSize = 256 << 10
+// once more. The size leaves space in one write for a message of 64 KiB from the previous read.
+const readBufferSize = outputHighWater - 64<<10
 
 var readBuffers = sync.Pool{New: func() any { return new([readBufferSize]byte) }}
 
@@ -55,7 +55,7 @@ func (c *Conn) BorrowBuffer() []byte {
 	}
 	c.reader.borrowed = readBuffers.Get().(*[readBufferSize]byte)
 	if c.r.budget.Share() < 4*readBufferSize { // several reads may pass before their clients can be paused
-		return c.reader.borrowed[:readBufferSize/2]
+		return c.reader.borrowed[:128<<10]
 	}
 	return c.reader.borrowed[:]
 }
