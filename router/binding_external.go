@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -35,27 +34,6 @@ func (qb *queueBinding) browses() bool {
 		return external.Browses(qb.requested)
 	}
 	return qb.requested != nil && qb.requested.DistributionMode == "copy" && !qb.Topic
-}
-
-// withoutRepeats filters hosts, the paths to external brokers' queues, so that a client that
-// browses sees no message twice. If several routers reach the same container id and address, only
-// one router's paths remain, preferably those in use. The brokers' network endpoints are not
-// compared.
-func (qb *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host {
-	if !qb.External || !qb.browses() {
-		return hosts
-	}
-	routerOf := map[string]string{}
-	isRepeat := func(host queuelink.Host) bool {
-		router, _ := host.Names()
-		_, node := host.ExternalNode()
-		routerOf[node] = cmp.Or(routerOf[node], router)
-		return routerOf[node] != router
-	}
-	for _, bl := range qb.links {
-		isRepeat(bl.queueHost)
-	}
-	return slices.DeleteFunc(hosts, isRepeat)
 }
 
 // inTurn rotates hosts, the external brokers' queues to which a sender may send, by a random

@@ -30,7 +30,7 @@ func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	maps.DeleteFunc(qb.failedPaths, func(host queuelink.Host, _ bool) bool { return !slices.Contains(online, host) })
 	coordinators := qb.client.coordinatorConnections()
 	var paths []external.Path
-	for _, host := range qb.inTurn(qb.withoutRepeats(online)) {
+	for _, host := range qb.inTurn(online) {
 		p := external.Path{Host: host, InUse: slices.Contains(qb.queueHosts, host) && qb.hasLinkTo(host), Failed: qb.failedPaths[host]}
 		// A working consumer does not move to a cheaper path, because the broker would see a second
 		// consumer. A browser never moves, because its next link would start at the head of the
@@ -40,6 +40,9 @@ func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 		}
 		p.Coordinated = !qb.browses() && slices.ContainsFunc(coordinators, host.IsOn)
 		paths = append(paths, p)
+	}
+	if qb.browses() {
+		paths = external.WithoutRepeats(paths)
 	}
 	isTransacted := qb.hasTransactedAck || qb.client.conn.remote.Load().traits.TransactsBySession
 	hosts, omitted := external.ChoosePaths(paths, isTransacted && !qb.isSender())

@@ -41,6 +41,23 @@ func ChoosePaths(paths []Path, transactedConsumer bool) (hosts []queuelink.Host,
 	return hosts, len(best) - len(hosts)
 }
 
+// WithoutRepeats filters the paths of a browser, which must see no message twice. If several routers
+// reach the same container id and address, at whichever endpoint, only the router with the best path
+// keeps its paths.
+func WithoutRepeats(paths []Path) []Path {
+	routerOf := map[string]string{}
+	for _, p := range slices.SortedStableFunc(slices.Values(paths), comparePaths) {
+		router, _ := p.Host.Names()
+		_, node := p.Host.ExternalNode()
+		routerOf[node] = cmp.Or(routerOf[node], router)
+	}
+	return slices.DeleteFunc(paths, func(p Path) bool {
+		router, _ := p.Host.Names()
+		_, node := p.Host.ExternalNode()
+		return routerOf[node] != router
+	})
+}
+
 // comparePaths orders the paths to one queue, the best first. The coordinator's path stays first
 // after a failure, because no commit could succeed on another.
 func comparePaths(a, b Path) int {

@@ -60,6 +60,16 @@ func TestLinkTakesTheCheapestPath(t *testing.T) {
 	}
 }
 
+// TestBrowserTakesTheCheapestPath checks that a browser cannot overtake the outcomes of a consumer at its router, by taking another path.
+func TestBrowserTakesTheCheapestPath(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", pairWays, func(n *network) {
+		n.startPair(standin.Settings{}).Put(jobs, Number(0))
+		n.receiver(Browsing).ExpectOnly("0")
+		n.expectPaths("X.in", 0, 1)
+	})
+}
+
 func TestBrokersWithOneContainerIDAreShards(t *testing.T) {
 	t.Parallel()
 	forWays(t, "", pairWays, func(n *network) {
