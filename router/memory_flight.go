@@ -1,9 +1,6 @@
 package router
 
 import (
-	"sync/atomic"
-	"time"
-
 	"qdrouter/amqp"
 	"qdrouter/internal/base/bufpool"
 	"qdrouter/router/internal/budget"
@@ -56,12 +53,13 @@ type largeMessages struct {
 	sizes map[amqp.Serial]largeMessage // by delivery id
 	bytes int64                        // the sum of sizes
 
-	latest, ended *movement // of the address of the latest message, and of the last one that has ended
+	latest *movement // belongs to the address of the sender's latest large message
+	ended  *movement // belongs to the address of a message that has just ended, until updateFlight notes that
 }
 
 type largeMessage struct {
 	size    int
-	movedAt *movement // of its address
+	movedAt *movement // belongs to the message's address
 }
 
 // minLargeSize is the size in bytes from which largeMessages counts a message.
@@ -117,7 +115,7 @@ func (cr *connReader) countLarge(l *leg, hold *creditHold) {
 	defer lc.unlock()
 	m.in.window.onward, m.in.window.large.latest = true, &l.a.movedAt
 	if l.a == m.in.beyond { // the uplink stands for many addresses
-		m.in.window.large.latest = &cr.r.movedBeyond[int(m.toHash)%len(cr.r.movedBeyond)]
+		m.in.window.large.latest = cr.r.distant.of(distantAddress{cr.remote.Load().tenant, m.toHash})
 	}
 	m.in.window.large.set(m.id, flightSize(len(m.payload), !m.incomplete))
 	lc.updateFlight(m.in, false)
@@ -125,10 +123,12 @@ func (cr *connReader) countLarge(l *leg, hold *creditHold) {
 
 // noteStreamPart updates the size of a streamed message in its sender's flight, in steps, after n more
 // bytes. An endless stream must not count without a limit, so an incomplete one stops at
-// minStreamBacklog, which is all that the next router buffers while memory is short.
+// minStreamBacklog, which is all that the next router buffers while memory is short. A stream grows only
+// while it waits for its path, because no pause would speed up one that waits for its own sender.
 func (cr *connReader) noteStreamPart(p *partialDelivery, n int, isLast bool) {
 	isNewStep := p.size/streamThreshold != (p.size-n)/streamThreshold && p.size < minStreamBacklog
-	if w := &p.in.window; w.sentOnward && (isNewStep || isLast) {
+	grows := isNewStep && p.in.sess.streams.backlog.Load() > 0
+	if w := &p.in.window; w.sentOnward && (grows || isLast) {
 		lc := cr.lock()
 		defer lc.unlock()
 		if _, isCounted := w.large.sizes[p.id]; isCounted {
@@ -180,26 +180,6 @@ func (in *inLink) hasFullFlight(n, ahead int, now int64) bool {
 	lc := in.conn.lock()
 	defer lc.unlock()
 	return in.countsFlight() && !lc.isReceiving(now) && in.window.flight.Pauses(&lc.r.budget, int64(n), int64(ahead))
-}
-
-// A movement is about when an address has last taken a message, on the router's clock.
-type movement struct{ atomic.Int64 }
-
-// movementStep is the precision of a movement, in nanoseconds. All senders of an address share it, so
-// they write it rarely.
-const movementStep = int64(100 * time.Millisecond)
-
-func (m *movement) note(now int64) {
-	if now-m.Load() > movementStep {
-		m.Store(now)
-	}
-}
-
-// noteMoved records that the address is taking messages. a may be nil.
-func (a *addressEntry) noteMoved(now int64) {
-	if a != nil {
-		a.movedAt.note(now)
-	}
 }
 
 // noteStreamEnd counts a complete streamed message of size bytes towards its sender's window and

@@ -32,7 +32,7 @@ type message struct {
 	rationed      bool   // the sender has less credit than its queue offers, so credit must be returned here
 	wasPresettled bool   // the sender has settled the message, but it travels unsettled to its queue
 	viaExchange   bool   // the message went through an exchange, so the router accepts it (RT X5)
-	toHash        uint16 // at an edge router, the hash of an anonymous message's address
+	toHash        uint32 // at an edge router, the hash of an anonymous message's address
 	state         amqp.Raw
 	payload       []byte
 	startedAt     int64     // arrival of the first frame, on the router's clock; 0 = now
@@ -237,7 +237,7 @@ func (cr *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 	}
 	in := m.in
 	if in.beyond != nil {
-		m.toHash = uint16(crc32.ChecksumIEEE(to))
+		m.toHash = crc32.ChecksumIEEE(to)
 	}
 	if in.toQueues && phase == 0 {
 		m.route = cr.cachedRoute(in, to)

@@ -91,7 +91,7 @@ type Router struct {
 	nodesView atomic.Pointer[knownNodes]
 	maxHops   atomic.Int32 // the topology radius
 
-	movedBeyond [1024]movement // of the addresses that an edge router reaches through its anonymous uplink, by hash
+	distant *distantMovements // used by edge routers only
 
 	uplink uplinkStatus // the state of the connection to the interior router; set on edge routers only
 
@@ -143,6 +143,7 @@ func New(o Options) *Router {
 	}
 	r := &Router{
 		opts:     o,
+		distant:  newDistantMovements(),
 		node:     o.Area + "/" + o.ID,
 		home:     address.Home{ID: o.ID, Area: o.Area, Edge: o.Mode == Edge},
 		start:    time.Now(),

@@ -176,11 +176,7 @@ func TestBurstWaitsForAQueueThatDrainsInBatches(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		const count = 250
-		store := Interior(t, "A", Section("queue", Attributes{"name": "images", "maxCount": 20}))
-		r := Interior(t, "B").Join(store)
-		r.Settings = Attributes{"messageMemory": fmt.Sprint(smallMemory)}
-		Start(store, r)
-		time.Sleep(time.Minute)
+		r, store := startBesideQueue(t, 0, Section("queue", Attributes{"name": "images", "maxCount": 20}))
 		sink := store.Connect(t).Receiver("images")
 		consumeSteadily(t, sink, 20, 15*time.Second)
 		(&chain{Simulation: t}).sendAtOnce(r, Anonymous, "images", 1, count, 60<<10)
@@ -227,6 +223,37 @@ func TestLightSenderIsNotPausedForOthersFlights(t *testing.T) {
 		light, began := n.site.Connect(t).Sender(Named, "orders"), time.Now()
 		if light.Put(Text("m")); time.Since(began) > time.Second {
 			t.Errorf("the light sender has waited for %v", time.Since(began))
+		}
+	})
+}
+
+// RT F94b. The first MiB of all uploads together would exceed every level.
+func TestSlowUploadsDoNotPauseAnotherSender(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const clients, bytesPerSecond = 16, 40_000
+		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+		n.centre.Connect(t).Receiver("orders").AcceptAll()
+		for range clients {
+			n.centre.Connect(t).Receiver("files").AcceptAll()
+		}
+		time.Sleep(3 * time.Second)
+		var uploads []*Delivery
+		for range clients {
+			s := n.edge.Connect(t).Sender(Named, "files")
+			s.AwaitCredit()
+			uploads = append(uploads, s.Prepare(Text(LargeBody(1_500_000))))
+		}
+		orders := n.edge.Connect(t).Sender(Named, "orders")
+		for second := range 30 {
+			for _, d := range uploads {
+				d.SendUpTo((second + 1) * bytesPerSecond)
+			}
+			time.Sleep(time.Second)
+			began := time.Now()
+			if orders.Put(Text(LargeBody(50_000))); time.Since(began) > time.Second {
+				t.Fatalf("after %d s, the other sender has waited for %v", second, time.Since(began))
+			}
 		}
 	})
 }
@@ -330,24 +357,25 @@ func TestPausedAnonymousSenderKeepsItsRoutes(t *testing.T) {
 }
 
 // RT F94b. The consumer settles nothing until it has more messages than its senders may have in flight.
-// Another anonymous sender adds to that batch, and gets outcomes from a healthy address.
+// Another anonymous sender adds to that batch, and gets outcomes from a healthy address. The last ten bits of the two names'
+// checksums are equal.
 func TestOutcomesOfAnotherAddressDoNotDelayABatch(t *testing.T) {
 	t.Parallel()
 	for name, from := range map[string]func(*chain) *Router{"edge router": atEdge, "interior router": atSite} {
 		Simulated(t, name, func(t *Simulation) {
 			const senders, count = 4, 40
 			n := startChain(t, line{2 * time.Millisecond, 1_000_000})
-			n.centre.Connect(t).Receiver("events").AcceptAll()
+			n.centre.Connect(t).Receiver("events526").AcceptAll()
 			sink := n.centre.Connect(t).Receiver("batch")
 			sink.Grant(1000)
 			time.Sleep(3 * time.Second)
-			other := from(n).Connect(t).Sender(Anonymous, "events")
+			other := from(n).Connect(t).Sender(Anonymous, "events526")
 			for range senders {
 				sendAhead(t, from(n).Connect(t).Sender(Anonymous, "batch"), Text(LargeBody(100_000)), count)
 			}
 			const rounds = 15
 			for range rounds {
-				for _, other.Address = range []string{"events", "batch"} {
+				for _, other.Address = range []string{"events526", "batch"} {
 					other.Send(Text(LargeBody(4200)))
 				}
 				time.Sleep(time.Second)
