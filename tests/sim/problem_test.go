@@ -49,21 +49,26 @@ func (r *run) isListed(f *history.Fault) bool {
 	})
 }
 
-// depositionMemory is how long a member remembers that it has lost the leadership (QUEUE 13.4).
-const depositionMemory = 5 * time.Minute
+// lifetimes has the problems that outlast their cause by a stated time.
+var lifetimes = map[problem.Kind]time.Duration{
+	problem.Elections:  5 * time.Minute,                // QUEUE 13.4
+	problem.QueueDrops: 5*time.Minute + 15*time.Second, // after the end of the last lossy interval (MG 18)
+}
 
 // inspectProblems checks that no problem outlasts its lifetime once the faults have ended and the applications have left.
 // Only a run of lasting faults waits for lingering problems.
 func (r *run) inspectProblems() {
-	windowEnd := time.Now().Add(problem.Window)
-	isElections := func(p problem.Listed) bool { return p.Kind == problem.Elections }
-	r.reportStale(func(p problem.Listed) bool { return !lingers(&p) && !isElections(p) })
-	if slices.ContainsFunc(r.nodes, func(n *node) bool { return slices.ContainsFunc(n.Problems(), isElections) }) {
-		time.Sleep(depositionMemory)
-		r.reportStale(isElections)
+	began := time.Now()
+	r.reportStale(func(p problem.Listed) bool { return !lingers(&p) && lifetimes[p.Kind] == 0 })
+	for _, kind := range []problem.Kind{problem.Elections, problem.QueueDrops} {
+		isOfKind := func(p problem.Listed) bool { return p.Kind == kind }
+		if slices.ContainsFunc(r.nodes, func(n *node) bool { return slices.ContainsFunc(n.Problems(), isOfKind) }) {
+			time.Sleep(time.Until(began.Add(lifetimes[kind])))
+			r.reportStale(isOfKind)
+		}
 	}
 	if r.lasting {
-		time.Sleep(time.Until(windowEnd))
+		time.Sleep(time.Until(began.Add(problem.Window)))
 		r.reportStale(func(problem.Listed) bool { return true })
 	}
 }
@@ -82,5 +87,5 @@ func (r *run) reportStale(isDue func(problem.Listed) bool) {
 // lingers reports whether a problem stays for up to problem.Window: it is an incident, or is judged by a queue's recent traffic.
 func lingers(p *problem.Listed) bool {
 	return !p.Last.IsZero() || slices.Contains([]problem.Kind{problem.MessagesRefused, problem.MessagesRejected, problem.MessagesExpired,
-		problem.MessagesDisplaced, problem.QueueDrops, problem.MessageFails, problem.Unmatched, problem.NoConsumer}, p.Kind)
+		problem.MessagesDisplaced, problem.MessageFails, problem.Unmatched, problem.NoConsumer}, p.Kind)
 }
