@@ -6,8 +6,11 @@
 package compare
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
@@ -65,4 +68,13 @@ func entitiesOf(t *client.Table) (entities []client.Map) {
 		entities = append(entities, entity)
 	}
 	return entities
+}
+
+// IsForbidden reports whether err is a refusal for lack of rights, which is no fault of the router.
+// The client reports a link's error condition only as text.
+func IsForbidden(err error) bool {
+	if refused, ok := errors.AsType[*client.StatusError](err); ok {
+		return refused.Status == client.StatusForbidden
+	}
+	return strings.Contains(err.Error(), string(amqp.ErrCondUnauthorizedAccess))
 }

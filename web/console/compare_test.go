@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -146,9 +147,14 @@ func TestEdgeRouterThatWasNotYetAskedIsADoubt(t *testing.T) {
 func TestRouterThatRefusesTheConsoleIsADoubt(t *testing.T) {
 	o := newObserver("A", access.All, nil)
 	addCanned(t, o, "A", "")
-	o.routers["A"].pollError = "REJECTED: Condition('amqp:unauthorized-access', 'policy violation on target')"
-	if got, want := verdictsOf(t, o), "doubt Router A does not allow this user or edge router to query it"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+	for _, refusal := range []error{
+		errors.New("REJECTED: Condition('amqp:unauthorized-access', 'policy violation on target')"),
+		&client.StatusError{Status: client.StatusForbidden},
+	} {
+		o.routers["A"].notePollError(refusal)
+		if got, want := verdictsOf(t, o), "doubt Router A does not allow this user or edge router to query it"; got != want {
+			t.Errorf("%v: got %q, want %q", refusal, got, want)
+		}
 	}
 }
 

@@ -3,9 +3,7 @@ package console
 import (
 	"fmt"
 	"slices"
-	"strings"
 
-	"qdrouter/amqp"
 	"qdrouter/internal/problem"
 )
 
@@ -24,7 +22,7 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 	blocked, outdated := map[string]bool{}, map[string]problemRow{}
 	for _, id := range sortedKeys(routers) {
 		r := routers[id]
-		if r.isForbidden() {
+		if r.isForbidden {
 			n.Doubts = append(n.Doubts, doubtRow{"Router " + id + " does not allow this user or edge router to query it"})
 		}
 		for name, at := range r.addresses {
@@ -59,11 +57,6 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 	if multicast != "" && other != "" {
 		n.Doubts = append(n.Doubts, doubtRow{fmt.Sprintf("The defaultDistribution is multicast at router %s, but not at router %s", multicast, other)})
 	}
-}
-
-// isForbidden reports whether the router's policy has refused the last poll, which is no fault.
-func (s *polledRouter) isForbidden() bool {
-	return strings.Contains(s.pollError, string(amqp.ErrCondUnauthorizedAccess))
 }
 
 // doubtDeparted adds a doubt about the first router that is unreachable but not shown as lost,

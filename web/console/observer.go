@@ -413,7 +413,7 @@ func (o *observer) visit(ctx context.Context, l *exclusiveConn, v visit) {
 	r.polling = false
 	if err != nil {
 		o.changed = o.changed || r.pollError == ""
-		r.pollError, r.nextPoll = pollErrorText(err), time.Now().Add(retryDelay)
+		r.notePollError(err)
 	}
 	if err != nil || o.routers[r.id] != r {
 		r.closeAgent()
@@ -464,7 +464,7 @@ func (o *observer) poll(ctx context.Context, r *polledRouter) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.changed = o.changed || r.polls < 2 || r.pollError != ""
-	r.pollError, r.settings = "", settings
+	r.pollError, r.isForbidden, r.settings = "", false, settings
 	r.update(t, sampled)
 	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + t.storage.rows() + len(r.failed) + settings.averageRows()
 	all := time.Duration(0)
@@ -481,6 +481,11 @@ func (o *observer) poll(ctx context.Context, r *polledRouter) error {
 	}
 	r.nextPoll = time.Now().Add(pause - pollPeriod/2)
 	return nil
+}
+
+// notePollError records why a poll has failed, and schedules the next one.
+func (r *polledRouter) notePollError(err error) {
+	r.pollError, r.isForbidden, r.nextPoll = pollErrorText(err), compare.IsForbidden(err), time.Now().Add(retryDelay)
 }
 
 func pollErrorText(err error) string {

@@ -30,6 +30,7 @@ type polledRouter struct {
 	polls         int       // number of successful polls
 	rows          int       // rows in the last response
 	pollError     string    // error of the last poll, or ""
+	isForbidden   bool      // the last poll was refused for lack of rights
 	visitedAt     time.Time // when the last visit began
 
 	// These fields belong to the visit while polling is set.

@@ -20,7 +20,7 @@ func buildSnapshot(self string, routers map[string]*polledRouter, lost map[strin
 	for _, id := range sortedKeys(routers) {
 		s := routers[id]
 		row := s.state
-		row.ID, row.Error, row.Forbidden = id, s.pollError, s.isForbidden()
+		row.ID, row.Error, row.Forbidden = id, s.pollError, s.isForbidden
 		if !s.polledAt.IsZero() {
 			row.Age = int64(now.Sub(s.polledAt).Seconds())
 		}

@@ -68,9 +68,9 @@ func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates boo
 	case own:
 		m.Payload = payload
 	default:
-		own := make([]byte, len(payload)) // the compiler does not clear a slice that is overwritten at once
-		copy(own, payload)
-		m.Payload = own
+		copied := make([]byte, len(payload)) // the compiler does not clear a slice that is overwritten at once
+		copy(copied, payload)
+		m.Payload = copied
 	}
 	m.Size = uint32(len(m.Payload))
 	return nil

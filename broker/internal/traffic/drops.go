@@ -11,7 +11,7 @@ const (
 	minDrops          = 5  // fewer dropped messages are not a large share
 	recoveryMessages  = 20 // a queue has recovered when this many have left it since its last lossy interval
 
-	listedFor = 5 * time.Minute // after the last lossy interval, at most
+	listedFor = 5 * time.Minute // the longest that the problem is listed after the last lossy interval
 )
 
 // Drops counts, by reason, the messages that a queue has dropped because it has no expiry or
@@ -42,7 +42,7 @@ func (s Share) IsLarge() bool { return s.Sum() >= minDrops && s.isTenth() }
 type DropWindow struct {
 	start, ended Drops // the totals at the start of the window, and at the end of the last interval
 	left         int64 // the messages that have left the queue in the window
-	leftSince    int64 // those of them that have left since the last lossy interval
+	leftSince    int64 // the messages that have left the queue since the last lossy interval
 	lossy        int   // the number of lossy intervals
 	lossyAt      time.Duration
 }

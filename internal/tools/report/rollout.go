@@ -10,6 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"qdrouter/internal/compare"
 	"qdrouter/management/client"
 )
 
@@ -83,7 +84,7 @@ func (p *routerView) readRollout() rolloutEntry {
 	if err == nil {
 		found, err = p.query("router", []string{"uptimeSeconds", "sharedSerial", "sharedError"}, 0)
 	}
-	if err != nil && isForbidden(err) {
+	if err != nil && compare.IsForbidden(err) {
 		return forbiddenRouter(p.router).rolloutEntry()
 	} else if err != nil {
 		return silentRouter(p.router, err).rolloutEntry()

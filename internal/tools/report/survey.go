@@ -2,11 +2,10 @@ package report
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
-	"qdrouter/amqp"
+	"qdrouter/internal/compare"
 	"qdrouter/internal/relevance"
 	"qdrouter/management/client"
 )
@@ -55,14 +54,6 @@ func (r unreachableRouter) likeness() likeness {
 // forbiddenRouter returns the entry for a router that the user may not query.
 func forbiddenRouter(id string) unreachableRouter {
 	return unreachableRouter{id: id, reason: "this user may query only the router that it is connected to", forbidden: true}
-}
-
-// isForbidden reports whether err is a refusal for lack of rights. The client reports a link's error condition only as text.
-func isForbidden(err error) bool {
-	if refused, ok := errors.AsType[*client.StatusError](err); ok {
-		return refused.Status == client.StatusForbidden
-	}
-	return strings.Contains(err.Error(), string(amqp.ErrCondUnauthorizedAccess))
 }
 
 // newSurvey finds the routers of the network that the agent at address belongs to.
@@ -153,7 +144,7 @@ func (s *survey) startingRouter(ctx context.Context, open Open, address string) 
 			return beyond.routers[0], nil
 		}
 		s.unreachable = append(s.unreachable, unreachableRouter{
-			id: c.text("container"), reason: "it does not allow this user or edge router to query it or the routers behind it", forbidden: isForbidden(err)})
+			id: c.text("container"), reason: "it does not allow this user or edge router to query it or the routers behind it", forbidden: compare.IsForbidden(err)})
 	}
 	return here, nil
 }
@@ -171,7 +162,7 @@ func (s *survey) addRouters(ctx context.Context, open Open, routers []*routerVie
 		switch err := failures[i]; {
 		case err == nil:
 			s.routers = append(s.routers, p)
-		case isForbidden(err):
+		case compare.IsForbidden(err):
 			s.unreachable = append(s.unreachable, forbiddenRouter(p.router))
 		default:
 			s.unreachable = append(s.unreachable, silentRouter(p.router, err))

@@ -49,7 +49,10 @@ func (a *Account) PausesOutbox(ahead, n int) bool {
 }
 
 // IsLight reports whether the account holds at most 1/512 of the memory after n more bytes.
-func (a *Account) IsLight(n int) bool { return a.Used.Load()+int64(n) <= a.Budget.Share()/16 }
+func (a *Account) IsLight(n int) bool { return a.Used.Load()+int64(n) <= a.Budget.lightLimit() }
+
+// lightLimit returns 1/512 of the memory, in bytes.
+func (b *Budget) lightLimit() int64 { return b.Share() / 16 }
 
 // MayKeepCopy reports whether n more bytes may be kept only for a possible resend. They must leave half
 // of the budget free. A light client needs only a quarter, so that another's slow queue leaves it its copies.

@@ -69,7 +69,7 @@ func (b *Budget) FlightsTight() bool { return b.flights.bytes.Load() > b.Limit.L
 // isHeavy reports whether the flight, with n more bytes, exceeds 1/512 of the limit and a sixteenth of the mean.
 func (f *Flight) isHeavy(b *Budget, n int64) bool {
 	mean := b.flights.bytes.Load() / max(b.flights.senders.Load(), 1)
-	return f.counted+n > max(b.Share()/16, mean/16)
+	return f.counted+n > max(b.lightLimit(), mean/16)
 }
 
 // WithholdsCredit reports whether the sender is to get no new credit. A light sender always gets it.

@@ -136,8 +136,9 @@ func (s *Buffer) Close() {
 func (c *Client) DropCopies() (spared int64) {
 	for s := range c.buffers {
 		s.review()
+		isMoving := s.first != nil && s.host.IsQueueMoving()
 		for k := s.first; k != nil; k = k.next {
-			if !k.incomplete && (k.owned || s.host.IsQueueMoving()) {
+			if !k.incomplete && (k.owned || isMoving) {
 				spared += int64(k.charged)
 			} else {
 				k.dropContent()
