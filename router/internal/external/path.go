@@ -42,20 +42,34 @@ func ChoosePaths(paths []Path, transactedConsumer bool) (hosts []queuelink.Host,
 }
 
 // WithoutRepeats filters the paths of a browser, which must see no message twice. If several routers
-// reach the same container id and address, at whichever endpoint, only the router with the best path
-// keeps its paths.
+// reach the same container id and address, at whichever endpoint, only one keeps its paths: the one in
+// use, or else the one that reaches the most such queues, or else the one with the best path.
 func WithoutRepeats(paths []Path) []Path {
-	routerOf := map[string]string{}
-	for _, p := range slices.SortedStableFunc(slices.Values(paths), comparePaths) {
-		router, _ := p.Host.Names()
-		_, node := p.Host.ExternalNode()
-		routerOf[node] = cmp.Or(routerOf[node], router)
+	distinct, counts := map[[2]string]bool{}, map[[2]string]int{} // by router and queue, and by router and node
+	for _, p := range paths {
+		if key := [2]string{p.router(), p.Host.ExternalQueue()}; !distinct[key] {
+			distinct[key] = true
+			counts[[2]string{p.router(), p.node()}]++
+		}
 	}
-	return slices.DeleteFunc(paths, func(p Path) bool {
-		router, _ := p.Host.Names()
-		_, node := p.Host.ExternalNode()
-		return routerOf[node] != router
-	})
+	reach := func(p Path) int { return counts[[2]string{p.router(), p.node()}] }
+	routerOf := map[string]string{}
+	for _, p := range slices.SortedStableFunc(slices.Values(paths), func(a, b Path) int {
+		return cmp.Or(trueFirst(!a.Failed, !b.Failed), trueFirst(a.InUse, b.InUse), cmp.Compare(reach(b), reach(a)), comparePaths(a, b))
+	}) {
+		routerOf[p.node()] = cmp.Or(routerOf[p.node()], p.router())
+	}
+	return slices.DeleteFunc(paths, func(p Path) bool { return routerOf[p.node()] != p.router() })
+}
+
+func (p Path) router() string {
+	router, _ := p.Host.Names()
+	return router
+}
+
+func (p Path) node() string {
+	_, node := p.Host.ExternalNode()
+	return node
 }
 
 // comparePaths orders the paths to one queue, the best first. The coordinator's path stays first

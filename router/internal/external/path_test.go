@@ -42,6 +42,30 @@ func TestChoosePaths(t *testing.T) {
 	}
 }
 
+func TestWithoutRepeats(t *testing.T) {
+	host := func(router, node, endpoint string) queuelink.Host {
+		return queuelink.ExternalHost(router, "broker", false, node, endpoint, 0)
+	}
+	a, alsoA, b, shard := host("A", "q", "x"), host("A", "q", "y"), host("B", "q", "z"), host("C", "other", "x")
+	for name, c := range map[string]struct {
+		paths []Path
+		want  string
+	}{
+		"the cheapest":    {[]Path{{Host: a, Cost: 2}, {Host: b, Cost: 1}, {Host: shard, Cost: 3}}, "[B C]"},
+		"the most queues": {[]Path{{Host: b}, {Host: a, Cost: 2}, {Host: alsoA, Cost: 2}}, "[A A]"},
+		"the one in use":  {[]Path{{Host: a}, {Host: alsoA}, {Host: b, InUse: true}}, "[B]"},
+		"past a failure":  {[]Path{{Host: a, Failed: true, InUse: true}, {Host: b, Cost: 9}}, "[B]"},
+	} {
+		var routers []string
+		for _, p := range WithoutRepeats(c.paths) {
+			routers = append(routers, p.router())
+		}
+		if got := fmt.Sprint(routers); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
 func TestPollPause(t *testing.T) {
 	for _, c := range []struct {
 		idle      time.Duration
