@@ -302,6 +302,10 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 				spared += int64(it.size())
 				return false
 			}
+			// Closing a connection between routers for its streams would cut off all other clients.
+			if it.started && it.stream != nil && c.opts.Role.OfRouters() {
+				spared += int64(it.stream.buffered)
+			}
 			if !it.started && out.isUnrecoverable(it) {
 				dropped++
 			}

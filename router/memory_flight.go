@@ -113,10 +113,7 @@ func (cr *connReader) countLarge(l *leg, hold *creditHold) {
 	hold.id, hold.isLarge = m.id, true
 	lc := cr.lock()
 	defer lc.unlock()
-	m.in.window.onward, m.in.window.large.latest = true, &l.a.movedAt
-	if l.a == m.in.beyond { // the uplink stands for many addresses
-		m.in.window.large.latest = cr.r.distant.of(distantAddress{cr.remote.Load().tenant, m.toHash})
-	}
+	m.in.window.onward, m.in.window.large.latest = true, cr.movementOf(l)
 	m.in.window.large.set(m.id, flightSize(len(m.payload), !m.incomplete))
 	lc.updateFlight(m.in, false)
 }

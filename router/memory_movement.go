@@ -33,6 +33,14 @@ func (a *addressEntry) noteMoved(now int64) {
 	}
 }
 
+// movementOf returns the movement of the address to which the copy l goes.
+func (cr *connReader) movementOf(l *leg) *movement {
+	if l.a == l.m.in.beyond { // the uplink stands for many addresses
+		return cr.r.distant.of(distantAddress{cr.remote.Load().tenant, l.m.toHash})
+	}
+	return &l.a.movedAt
+}
+
 // distantMovements has the movements of the addresses that an edge router reaches through its anonymous
 // uplink, and for which it therefore has no addressEntry. An entry lasts while a sender refers to it.
 type distantMovements struct {

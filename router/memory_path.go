@@ -107,7 +107,7 @@ func (lc *lockedConn) hasStopped(out *outLink, now int64) bool {
 	switch {
 	case out.closed || out.isHalted():
 		return true
-	case out.rateLimited.Load():
+	case out.rateLimited.Load(), lc.awaitsTurn(out, now):
 		return false
 	case out.noCreditSince != 0 && (out.queue.n == 0 || !out.queue.at(0).started):
 		return now-out.noCreditSince-lc.networkPatience() >= slowconsumer.AbandonAfter
@@ -116,6 +116,17 @@ func (lc *lockedConn) hasStopped(out *outLink, now int64) bool {
 	}
 	s := out.awaitedStream()
 	return s != nil && now-s.movedAt >= slowconsumer.AbandonAfter
+}
+
+// awaitsTurn reports whether the link has part of a streamed message for another router, while that
+// message's address is moving. A router holds back each such link until its message is next, which
+// can take as long as all earlier messages need.
+func (lc *lockedConn) awaitsTurn(out *outLink, now int64) bool {
+	if out.queue.n == 0 {
+		return false
+	}
+	s := out.queue.at(0).stream
+	return s != nil && s.address != nil && !s.awaitsChunks() && now-s.address.Load()-lc.networkPatience() < slowconsumer.AbandonAfter
 }
 
 // hasBacklog reports whether more waits on the link than one streamed message that lacks its next part.

@@ -338,6 +338,9 @@ func (cr *connReader) newStream(l *leg, p *partialDelivery) *stream {
 		}
 	}
 	s := &stream{out: l.out, chosen: chosen, from: l.m.in, multicast: l.a != nil && l.a.dist == Multicast, settled: l.m.settled, marked: l.m.notes.Stream}
+	if l.out.conn.opts.Role.OfRouters() && l.a != nil && !s.multicast {
+		s.address = cr.movementOf(l)
+	}
 	p.copies = append(p.copies, s)
 	return s
 }

@@ -17,7 +17,8 @@ const (
 )
 
 // readBufferSize is how much is read from a socket at once. A message that spans two reads is copied
-// once more. The size leaves space in one write for a message of 64 KiB from the previous read.
+// once more. One write must be able to pass on a whole read, and up to 64 KiB of a message that began
+// in the read before.
 const readBufferSize = outputHighWater - 64<<10
 
 var readBuffers = sync.Pool{New: func() any { return new([readBufferSize]byte) }}

@@ -14,10 +14,11 @@ type stream struct {
 	chosen    *outLink // the link that routing has chosen, which a streaming link may replace as out
 	from      *inLink  // the sender, whose session's incoming window the buffered bytes count against
 	chunks    []chunk
-	size      int   // bytes that have arrived
-	buffered  int   // bytes in chunks
-	counted   int   // the newest of the buffered bytes, which count against the sender's session
-	movedAt   int64 // when a part of the message last arrived or was sent, on the router's clock
+	size      int       // bytes that have arrived
+	buffered  int       // bytes in chunks
+	counted   int       // the newest of the buffered bytes, which count against the sender's session
+	movedAt   int64     // when a part of the message last arrived or was sent, on the router's clock
+	address   *movement // belongs to the message's address, if the copy goes to another router; otherwise nil
 	multicast bool
 	settled   bool   // the message arrived presettled
 	position  uint32 // the position in the link's queue, while the stream is queued
@@ -72,8 +73,8 @@ func (k *chunk) free() {
 func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered, s.movedAt = s.buffered-n, b.now
 	lc.chargeQueued(s.out, -n)
-	if s.ended && lc.opts.Role.OfRouters() { // on a slow link, no message of the address may end for long
-		s.from.addr.Load().noteMoved(b.now)
+	if s.address != nil && n > 0 { // on a slow link, no message of the address may end for long
+		s.address.note(b.now)
 	}
 	if s.hold == heldForBroker {
 		return

@@ -2,7 +2,8 @@
 // address, copied stores, and members of a cluster that admit different clients (MG 18).
 //
 // qdstat and the web console query the routers in their own ways, and pass the answers to this
-// package, so that both reach the same conclusions in the same words.
+// package, so that both reach the same conclusions in the same words. Both also ask it which routers
+// are missing from a comparison only for lack of rights.
 package compare
 
 import (

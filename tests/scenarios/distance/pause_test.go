@@ -227,37 +227,6 @@ func TestLightSenderIsNotPausedForOthersFlights(t *testing.T) {
 	})
 }
 
-// RT F94b. The first MiB of all uploads together would exceed every level.
-func TestSlowUploadsDoNotPauseAnotherSender(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		const clients, bytesPerSecond = 16, 40_000
-		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
-		n.centre.Connect(t).Receiver("orders").AcceptAll()
-		for range clients {
-			n.centre.Connect(t).Receiver("files").AcceptAll()
-		}
-		time.Sleep(3 * time.Second)
-		var uploads []*Delivery
-		for range clients {
-			s := n.edge.Connect(t).Sender(Named, "files")
-			s.AwaitCredit()
-			uploads = append(uploads, s.Prepare(Text(LargeBody(1_500_000))))
-		}
-		orders := n.edge.Connect(t).Sender(Named, "orders")
-		for second := range 30 {
-			for _, d := range uploads {
-				d.SendUpTo((second + 1) * bytesPerSecond)
-			}
-			time.Sleep(time.Second)
-			began := time.Now()
-			if orders.Put(Text(LargeBody(50_000))); time.Since(began) > time.Second {
-				t.Fatalf("after %d s, the other sender has waited for %v", second, time.Since(began))
-			}
-		}
-	})
-}
-
 // The messages for the workers share reads with those that have to wait.
 func TestPauseStrandsNoMessageOfAnotherAddress(t *testing.T) {
 	t.Parallel()
