@@ -54,6 +54,7 @@ func (r *Router) CheckInvariants() error { return r.checkInvariants(true) }
 func (r *Router) checkInvariants(idle bool) error {
 	k := &invariantCheck{core: r.enterCore(true), idle: idle, endedFlows: map[any]bool{}}
 	defer k.leaveCore()
+	k.pausedCopies = r.countPausedCopies()
 	links, _ := r.links.all()
 	linksOf := make(map[*Conn][]*link)
 	for _, l := range links {
@@ -92,9 +93,26 @@ type invariantCheck struct {
 	idle   bool
 	broken []error
 
+	pausedCopies map[*outLink]int // the messages that have been routed to a link, and wait in paused readers
+
 	// Sums over the connections.
 	enlargedBytes int64        // the bytes by which senders' windows are enlarged
 	endedFlows    map[any]bool // the connections and sessions whose senders have left
+}
+
+// countPausedCopies counts, by link, the messages in the batches of paused readers.
+func (r *Router) countPausedCopies() map[*outLink]int {
+	r.memory.mu.Lock()
+	defer r.memory.mu.Unlock()
+	counts := map[*outLink]int{}
+	for _, w := range r.memory.paused {
+		for _, i := range w.batch.pending {
+			for _, o := range w.batch.work[i].transfers {
+				counts[o.out] += oneIf(o.kind != transferChunk)
+			}
+		}
+	}
+	return counts
 }
 
 // failf records a broken invariant of subject.
@@ -317,7 +335,7 @@ func (k *invariantCheck) checkOutLink(lc *lockedConn, out *outLink) {
 		k.requireCount(l, "the charge for the queue", out.queuedBytes, charged)
 	}
 	if k.idle {
-		k.requireCount(l, "the load", int(out.load.Load()), load)
+		k.requireCount(l, "the load", int(out.load.Load()), load+k.pausedCopies[out])
 	}
 	if queued > 0 && streams == 0 && out.up && out.amqp.Credit() > 0 && k.idle {
 		k.require(out.awaitsFairTurn() || slices.Contains(lc.blockedLinks, out), l, "a queued delivery that has credit must wait for output space")

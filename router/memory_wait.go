@@ -19,6 +19,7 @@ import (
 type memoryWait struct {
 	paths   []path
 	streams []*stream // the copies of the client's messages that are still arriving
+	batch   *batch    // the reader's batch, with the transfers that wait
 	over    chan struct{}
 }
 
@@ -154,7 +155,7 @@ func (cr *connReader) awaitBuffer(in *inLink, n int) {
 // that the reader holds outside its read buffer, and that are not charged yet. It reports false if the
 // reader must continue although a path is full.
 func (cr *connReader) awaitPaths(paths []path, owned int) (hasSpace bool) {
-	w := memoryWait{paths: paths}
+	w := memoryWait{paths: paths, batch: cr.b}
 	if !hasFullPath(paths, 0, cr.b.now) {
 		return true
 	}
