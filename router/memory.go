@@ -273,8 +273,9 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 
 // reclaimMemory releases a connection's unsent messages to their publishers and drops the
 // presettled messages. It spares routed links, control links, links that are sending and links
-// whose [backlog] is small. If the connection then still holds more than its share, for example in
-// partial messages, it is closed, unless its peer is an embedded broker.
+// whose [backlog] is small. If the connection then still holds more than its share, its stopped
+// streams to another router are ended. If that is not enough, for example because of partial messages,
+// the connection is closed, unless its peer is an embedded broker.
 func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
@@ -302,10 +303,6 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 				spared += int64(it.size())
 				return false
 			}
-			// Closing a connection between routers for its streams would cut off all other clients.
-			if it.started && it.stream != nil && c.opts.Role.OfRouters() {
-				spared += int64(it.stream.buffered)
-			}
 			if !it.started && out.isUnrecoverable(it) {
 				dropped++
 			}
@@ -313,6 +310,12 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 		})
 		lc.noteDropped(out, dropped, noMemory)
 		lc.refreshQueueEnd(&out.link, b)
+	}
+	for _, out := range large {
+		if out.linkType == linkStream && out.queue.n > 0 && c.account.Used.Load()-spared > r.budget.Share() {
+			n += out.queue.n
+			lc.closeStreamLink(out, b)
+		}
 	}
 	lc.unlock()
 	b.finish()

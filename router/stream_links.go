@@ -118,17 +118,23 @@ func (co *core) closeIdleStreamLinks() {
 		for l, n := &lc.streams, 0; n < 10 && len(l.idle) > keep; n++ {
 			out := l.idle[0]
 			l.idle = l.idle[1:]
-			lc.closeOut(out, b)
-			out.amqp.Detach(true, nil) // a streaming link is closed without an error (RT E67)
-			if out.sess != l.shared {
-				out.sess.s.End(nil)
-			}
-			co.postEvent(event{kind: eventLost, link: &out.link, lossText: "Link detached"})
+			lc.closeStreamLink(out, b)
 		}
 		lc.unlock()
-		b.scheduleFlush(c)
 		b.finish()
 	}
+}
+
+// closeStreamLink closes a streaming link that is not in the idle list. Its message, if it has one, is
+// released.
+func (lc *lockedConn) closeStreamLink(out *outLink, b *batch) {
+	lc.closeOut(out, b)
+	out.amqp.Detach(true, nil) // a streaming link is closed without an error (RT E67)
+	if out.sess != lc.streams.shared {
+		out.sess.s.End(nil)
+	}
+	lc.r.postEvent(event{kind: eventLost, link: &out.link, lossText: "Link detached"})
+	b.scheduleFlush(lc.Conn)
 }
 
 // markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or

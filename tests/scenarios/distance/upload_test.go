@@ -70,17 +70,27 @@ func TestUploadsWaitForTheirTurn(t *testing.T) {
 	}
 }
 
-// The uploads have all begun before they fill the edge router, so closing its uplink is the only way to take their memory back.
-func TestUploadsToAStoppedConsumerKeepTheUplink(t *testing.T) {
+// The uploads have all begun before they fill the edge router. Another message is in flight over the uplink meanwhile.
+func TestUploadsToAStoppedConsumerEndWithoutTheUplink(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
-		sink := n.centre.Connect(t).Receiver("files")
+		sink, orders := n.centre.Connect(t).Receiver("files"), n.centre.Connect(t).Receiver("orders")
 		time.Sleep(5 * time.Second)
+		order := n.edge.Connect(t).Sender(Named, "orders").Send(Text("m"))
+		unsettled := orders.Fetch("m")
 		uploads := n.upload(24, 3_000_000, 500_000, 0)
 		time.Sleep(time.Minute)
-		sink.AcceptAll()
-		awaitUploads(uploads)
+		if used := memoryUsed(n.edge.Agent(t)); !Matches(used, AtMost(smallMemory)) {
+			t.Errorf("the edge router still uses %v bytes", used)
+		}
+		Accept(unsettled)
+		order.ExpectOutcome(amqp.CodeAccepted)
+		uploads[0].ExpectOutcome(amqp.CodeReleased)
+		sink.Detach()
+		n.centre.Connect(t).Receiver("files").AcceptAll()
+		time.Sleep(5 * time.Second)
+		awaitUploads(n.upload(4, 3_000_000, 500_000, 0))
 	})
 }
 
