@@ -1,5 +1,7 @@
 package router
 
+import "qdrouter/amqp"
+
 // This file checks the state for long and slow links between routers. invariants.go lists the
 // contracts.
 
@@ -60,11 +62,16 @@ func (k *invariantCheck) noteIfEnded(flow flowKey) {
 func (k *invariantCheck) checkLeftSenders(lc *lockedConn, links []*link) {
 	k.require(!lc.reader.closed || lc.peerLeftAt.Load() != 0, lc.Conn, "the flows of a peer that has closed must have ended")
 	k.noteIfEnded(flowKey{conn: lc.Conn})
-	left := map[*session]int{}
+	sessions := map[*session]bool{}
 	for _, l := range links {
-		left[l.sess] += oneIf(l.in != nil && l.in.senderLeft.Load())
+		sessions[l.sess] = true
 	}
-	for sess, n := range left {
+	for sess := range sessions {
+		n := 0
+		sess.s.Links(func(l *amqp.Link) { // a link that the router has detached stays open until the peer answers
+			in, ok := l.Owner.(*inLink)
+			n += oneIf(ok && in.senderLeft.Load())
+		})
 		k.requireCount(lc.Conn, "a session's count of senders that have left", int(sess.sendersLeft.Load()), n)
 		k.noteIfEnded(flowKey{session: sess})
 	}
