@@ -30,7 +30,7 @@ type lockedConn struct {
 	writing           bool                       // a goroutine is writing a buffer taken from eng.Out
 	flushDue          bool                       // the connection is queued for a delayed, combined write
 	writingBytes      int                        // size of the buffer being written
-	pendingSeen       int                        // eng.Pending() at the last call of noteCongestion
+	pendingSeen       int                        // the bytes of eng.Pending() that noteCongestion has counted, or that had a fair turn
 	outputCharged     int                        // bytes of output charged to the account
 	dead              bool                       // the socket accepts no more output
 	cutAfterFlush     bool                       // close the socket once all output is written
@@ -126,6 +126,7 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 			lc.eng.Out = lc.spare
 			lc.spare = nil
 			lc.eng.OutTaken()
+			lc.pendingSeen = 0
 		}
 		lc.writing = true
 		lc.writingBytes = len(out)
@@ -336,7 +337,6 @@ func (lc *lockedConn) endOfWrite() <-chan struct{} {
 func (lc *lockedConn) endWrite() {
 	lc.writing = false
 	lc.writingBytes = 0
-	lc.pendingSeen = 0
 	if lc.outputCharged != 0 {
 		lc.chargeOutput()
 	}

@@ -64,3 +64,23 @@ func TestOutcomesAndAttachesTakeTheirTurn(t *testing.T) {
 		}
 	}
 }
+
+// RT F90. While a routed link waits, each flow from the other router gives the waiting messages a turn. Their bytes must not count as a
+// pile of outcomes, for which they would get as many again.
+func TestMessagesAreNotOwedTheirOwnBytes(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "flood", "interior", line{80 * time.Millisecond, 128}, func(n *sites) {
+		quiet := n.site.Connect(n.Simulation).Sender(Named, "q2")
+		quiet.Conn.Patience = time.Hour
+		quiet.Put(Text("m"))
+		n.flood(n.site, n.centre, "bulk", 60_000, 4)
+		n.flood(n.site, n.centre, "routed.1", 60_000, 4)
+		n.flood(n.centre, n.site, "back", 10, 4)
+		for range 20 {
+			began := time.Now()
+			if quiet.Put(Text("m")); time.Since(began) > 8*time.Second {
+				n.Fatalf("a quiet client has waited for %v", time.Since(began))
+			}
+		}
+	})
+}
