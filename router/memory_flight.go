@@ -31,6 +31,7 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	}
 	if hasMoved && ended != nil {
 		ended.note(state.Now)
+		w.large.ended.noteLarge(state.Now)
 		w.large.ended = nil
 	}
 	w.flight.Update(&lc.r.budget, state)

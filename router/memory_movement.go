@@ -13,15 +13,30 @@ import (
 // This file records when each address has last taken a message. Senders are slowed only for an
 // address that is moving (RT F94a, F94b).
 
-// A movement is about when an address has last taken a message, on the router's clock.
-type movement struct{ atomic.Int64 }
+// A movement records when an address has last taken a message. Small messages can pass streams that
+// are stuck at one of its consumers, so they say nothing about those.
+type movement struct {
+	moment        // for a message of any size
+	large  moment // for a large message, or a part of a streamed one
+}
 
-// movementStep is the precision of a movement, in nanoseconds. All senders of an address share it, so
+// noteLarge records that the address has taken a large message, or a part of one. m may be nil.
+func (m *movement) noteLarge(now int64) {
+	if m != nil {
+		m.note(now)
+		m.large.note(now)
+	}
+}
+
+// A moment is an approximate time on the router's clock.
+type moment struct{ atomic.Int64 }
+
+// momentStep is the precision of a moment, in nanoseconds. All senders of an address share it, so
 // they write it rarely.
-const movementStep = int64(100 * time.Millisecond)
+const momentStep = int64(100 * time.Millisecond)
 
-func (m *movement) note(now int64) {
-	if now-m.Load() > movementStep {
+func (m *moment) note(now int64) {
+	if now-m.Load() > momentStep {
 		m.Store(now)
 	}
 }
@@ -33,7 +48,7 @@ func (a *addressEntry) noteMoved(now int64) {
 	}
 }
 
-// movementOf returns the movement of the address to which the copy l goes.
+// movementOf returns the record of when the address of the copy l has last taken a message.
 func (cr *connReader) movementOf(l *leg) *movement {
 	if l.a == l.m.in.beyond { // the uplink stands for many addresses
 		return cr.r.distant.of(distantAddress{cr.remote.Load().tenant, l.m.toHash})

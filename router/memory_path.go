@@ -119,14 +119,14 @@ func (lc *lockedConn) hasStopped(out *outLink, now int64) bool {
 }
 
 // awaitsTurn reports whether the link has part of a streamed message for another router, while that
-// message's address is moving. A router holds back each such link until its message is next, which
-// can take as long as all earlier messages need.
+// message's address takes large messages. A router holds back each such link until its message is
+// next, which can take as long as all earlier messages need.
 func (lc *lockedConn) awaitsTurn(out *outLink, now int64) bool {
 	if out.queue.n == 0 {
 		return false
 	}
 	s := out.queue.at(0).stream
-	return s != nil && s.address != nil && !s.awaitsChunks() && now-s.address.Load()-lc.networkPatience() < slowconsumer.AbandonAfter
+	return s != nil && s.address != nil && !s.awaitsChunks() && now-s.address.large.Load()-lc.networkPatience() < slowconsumer.AbandonAfter
 }
 
 // hasBacklog reports whether more waits on the link than one streamed message that lacks its next part.

@@ -23,9 +23,12 @@ type memoryWait struct {
 	over    chan struct{}
 }
 
-// isAwaited reports whether a backlog cannot move until the reader continues. No connection may be
-// locked.
-func (w *memoryWait) isAwaited() bool { return slices.ContainsFunc(w.streams, (*stream).isAwaited) }
+// isAwaited reports whether a backlog cannot move until the reader continues: it needs the next part
+// of one of the client's streams, or credit that the client has sent behind them. The session window
+// still slows those streams (RT F63). No connection may be locked.
+func (w *memoryWait) isAwaited() bool {
+	return slices.ContainsFunc(w.streams, func(s *stream) bool { return s.from.conn.account.OverShare() || s.isAwaited() })
+}
 
 // isMemoryShort reports whether senders may have to be slowed for the memory of this router, or of
 // the routers that follow.

@@ -298,7 +298,8 @@ func (lc *lockedConn) canQueueMore(out *outLink) bool {
 // exemptsStream reports whether the queued part of a streamed message no longer counts against its
 // publisher's session window.
 func (lc *lockedConn) exemptsStream(out *outLink, s *stream) bool {
-	return (out.slowState() >= slowconsumer.Unwritable && s.settled) || (s.multicast && lc.canSkipCopy(out))
+	isDropping := out.slowState() >= slowconsumer.Unwritable && s.settled && !lc.awaitsTurn(out, lc.r.now())
+	return isDropping || (s.multicast && lc.canSkipCopy(out))
 }
 
 // unblockPublishers lets the publishers of an unwritable link continue. It settles the queued

@@ -73,9 +73,6 @@ func (k *chunk) free() {
 func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered, s.movedAt = s.buffered-n, b.now
 	lc.chargeQueued(s.out, -n)
-	if s.address != nil && n > 0 { // on a slow link, no message of the address may end for long
-		s.address.note(b.now)
-	}
 	if s.hold == heldForBroker {
 		return
 	}
@@ -143,6 +140,7 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		s.aborted = true
 		lc.sendQueued(out, b)
 		lc.dropAborted(out, s, b)
+		lc.closeIfAbortWaits(out, b)
 		lc.refreshQueueEnd(&out.link, b)
 		return
 	}
@@ -151,6 +149,9 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		lc.reviewHold(o, b)
 	}
 	if s.hold == notHeld && lc.sendUnbuffered(out, o, b) {
+		if s.address != nil { // the other streams await their turn, but the flights do not move (noteStreamPart)
+			s.address.large.note(b.now)
+		}
 		return
 	}
 	free := lc.exemptsStream(out, s)
@@ -258,6 +259,9 @@ func (lc *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutD
 		n, began := out.amqp.SendFrames(od, first, last, k.data, lc.outputSpace(out))
 		first = first && !began
 		lc.releaseStreamBytes(s, n, b)
+		if n > 0 { // on a slow link, no message of the address may end for long
+			s.address.noteLarge(b.now)
+		}
 		k.data = k.data[n:]
 		if len(k.data) > 0 || !began {
 			return false

@@ -126,7 +126,7 @@ func (co *core) closeIdleStreamLinks() {
 }
 
 // closeStreamLink closes a streaming link that is not in the idle list. Its message, if it has one, is
-// released.
+// released, or dropped if it is presettled.
 func (lc *lockedConn) closeStreamLink(out *outLink, b *batch) {
 	lc.closeOut(out, b)
 	out.amqp.Detach(true, nil) // a streaming link is closed without an error (RT E67)
@@ -135,6 +135,17 @@ func (lc *lockedConn) closeStreamLink(out *outLink, b *batch) {
 	}
 	lc.r.postEvent(event{kind: eventLost, link: &out.link, lossText: "Link detached"})
 	b.scheduleFlush(lc.Conn)
+}
+
+// closeIfAbortWaits closes a streaming link whose aborted message cannot be ended, because the next
+// router has closed the session window. That router would otherwise keep the fragment, and start to
+// deliver it when its consumer continues.
+func (lc *lockedConn) closeIfAbortWaits(out *outLink, b *batch) {
+	hasNoOther := out.queue.n == 0 && out.counts.Unsettled == 0 && out.sess != lc.streams.shared
+	if out.linkType == linkStream && hasNoOther && out.sess.s.AbortWaits() {
+		lc.streams.remove(out)
+		lc.closeStreamLink(out, b)
+	}
 }
 
 // markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or

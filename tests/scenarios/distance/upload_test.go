@@ -11,31 +11,33 @@ import (
 
 // The tests in this file cover RT F94a and F94b for many clients that each stream a message at their own pace.
 
-// upload sends a message of size bytes from each of some new clients of the edge router. A client starts every stagger, and sends
-// bytesPerSecond as far as its session window allows.
-func (n *chain) upload(clients, size, bytesPerSecond int, stagger time.Duration) (uploads []*Delivery) {
-	const part = 32_000
+// upload sends a message of size bytes from each of some new clients of the edge router. One client starts every stagger.
+func (n *chain) upload(clients, size, bytesPerSecond int, stagger time.Duration, options ...SendOption) (uploads []*Delivery) {
 	m := Text(LargeBody(size))
 	for i := range clients {
 		s := n.edge.Connect(n.Simulation).Sender(Named, "files")
 		s.Conn.Patience = time.Hour
 		s.AwaitCredit()
-		d := s.Prepare(m)
+		d := s.Prepare(m, options...)
 		if i > 0 {
 			d.Payload = uploads[0].Payload // saves the test's memory
 		}
 		uploads = append(uploads, d)
 	}
 	for i, d := range uploads {
-		go func() {
-			time.Sleep(time.Duration(i) * stagger)
-			for d.Offset < len(d.Payload) && n.Context().Err() == nil {
-				d.SendUpTo(min(d.Offset+part, len(d.Payload)))
-				time.Sleep(part * time.Second / time.Duration(bytesPerSecond))
-			}
-		}()
+		go n.pace(d, bytesPerSecond, time.Duration(i)*stagger)
 	}
 	return uploads
+}
+
+// pace sends a prepared message after a delay, at bytesPerSecond as far as its session window allows.
+func (n *chain) pace(d *Delivery, bytesPerSecond int, delay time.Duration) {
+	const part = 32_000
+	time.Sleep(delay)
+	for d.Offset < len(d.Payload) && n.Context().Err() == nil {
+		d.SendUpTo(min(d.Offset+part, len(d.Payload)))
+		time.Sleep(part * time.Second / time.Duration(bytesPerSecond))
+	}
 }
 
 func awaitUploads(uploads []*Delivery) {
@@ -87,10 +89,50 @@ func TestUploadsToAStoppedConsumerEndWithoutTheUplink(t *testing.T) {
 		Accept(unsettled)
 		order.ExpectOutcome(amqp.CodeAccepted)
 		uploads[0].ExpectOutcome(amqp.CodeReleased)
-		sink.Detach()
-		n.centre.Connect(t).Receiver("files").AcceptAll()
+		sink.AcceptAll() // no fragment is left at its router, whose abort would detach it
 		time.Sleep(5 * time.Second)
 		awaitUploads(n.upload(4, 3_000_000, 500_000, 0))
+	})
+}
+
+// The consumer gets one message at a time, so the others wait for longer than a presettled message does at a stalled link.
+func TestPresettledUploadsWaitForTheirTurn(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const clients = 16
+		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+		sink := n.centre.Connect(t).Receiver("files")
+		sink.AcceptAll()
+		time.Sleep(5 * time.Second)
+		n.upload(clients, 3_000_000, 100_000, 0, Presettled)
+		time.Sleep(3 * time.Minute)
+		if got := received(sink); got != clients {
+			t.Errorf("the consumer has got %d messages", got)
+		}
+	})
+}
+
+// Half of the uploads go to a consumer without credit. The other consumer's small messages must not make them count as moving.
+func TestSmallMessagesDoNotHideStoppedUploads(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+		n.centre.Connect(t).Receiver("files")
+		n.centre.Connect(t).Receiver("files").AcceptAll()
+		time.Sleep(5 * time.Second)
+		small := n.edge.Connect(t).Sender(Named, "files")
+		small.Conn.Patience = time.Minute
+		uploads := n.upload(16, 3_000_000, 500_000, 0)
+		for range 40 {
+			time.Sleep(2 * time.Second)
+			small.Send(Text("m"))
+		}
+		if used := memoryUsed(n.edge.Agent(t)); !Matches(used, AtMost(smallMemory/2)) {
+			t.Errorf("the edge router still uses %v bytes", used)
+		}
+		for _, d := range uploads {
+			d.Outcome()
+		}
 	})
 }
 
@@ -116,6 +158,33 @@ func TestSlowUploadsDoNotPauseAnotherSender(t *testing.T) {
 		}
 		if longest > time.Second {
 			t.Errorf("the other sender has waited for %v", longest)
+		}
+		awaitUploads(uploads)
+	})
+}
+
+// If a client were paused, its router would not read the credit for which the other client's uploads wait.
+func TestClientsUploadToEachOther(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n := startChain(t, line{0, 10_000_000})
+		time.Sleep(time.Minute)
+		clients := map[string]*Session{"east": n.site.Connect(t), "west": n.centre.Connect(t)}
+		for name, client := range clients {
+			client.Conn.Patience = time.Hour
+			consumeSteadily(t, client.Receiver(name), 1, 1200*time.Millisecond)
+		}
+		time.Sleep(5 * time.Second)
+		var uploads []*Delivery
+		for name, other := range map[string]string{"east": "west", "west": "east"} {
+			for range 12 {
+				s := clients[name].Conn.Session().Sender(Named, other)
+				s.AwaitCredit()
+				uploads = append(uploads, s.Prepare(Text(LargeBody(3_000_000))))
+			}
+		}
+		for _, d := range uploads {
+			go n.pace(d, 1_000_000, 0)
 		}
 		awaitUploads(uploads)
 	})
