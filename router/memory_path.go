@@ -19,12 +19,17 @@ type path struct {
 
 	inFlight int  // how much the bytes add to their sender's flight
 	isLocal  bool // the bytes count against this router's memory if out cannot send them
+	hasWhole bool // some of the bytes belong to a message that is not streamed
 	// buffer is set if the bytes are to enlarge the buffer of an incomplete message. The message has
 	// no link yet, so out is the link whose backlog is expected to free the memory.
 	buffer *budget.Account
 	// queue is set instead of out if the bytes are for a queue, and have no broker link yet.
 	queue *queueEnd
 }
+
+// needsPause reports whether some of the bytes are not part of a stream. The session window slows only
+// streams (RT F63).
+func (p *path) needsPause() bool { return p.hasWhole || p.queue != nil || p.buffer != nil }
 
 // hasFullPath reports whether one of the paths is full, if other clients add ahead bytes first. No
 // connection may be locked.

@@ -24,10 +24,11 @@ type memoryWait struct {
 }
 
 // isAwaited reports whether a backlog cannot move until the reader continues: it needs the next part
-// of one of the client's streams, or credit that the client has sent behind them. The session window
-// still slows those streams (RT F63). No connection may be locked.
+// of one of the client's streams, or credit that the client has sent behind them. The latter counts only if
+// nothing but streams would pass. No connection may be locked.
 func (w *memoryWait) isAwaited() bool {
-	return slices.ContainsFunc(w.streams, func(s *stream) bool { return s.from.conn.account.OverShare() || s.isAwaited() })
+	hasOnlyStreams := !slices.ContainsFunc(w.paths, func(p path) bool { return p.needsPause() })
+	return slices.ContainsFunc(w.streams, func(s *stream) bool { return (hasOnlyStreams && s.from.conn.account.OverShare()) || s.isAwaited() })
 }
 
 // isMemoryShort reports whether senders may have to be slowed for the memory of this router, or of
@@ -131,7 +132,7 @@ func (cr *connReader) addPath(paths []path, o *outTransfer) []path {
 	if o.kind != transferChunk && out.conn.opts.Role.OfRouters() {
 		p.inFlight += flightSize(o.size(), o.kind == transferWhole || o.last)
 	}
-	p.isLocal = p.isLocal || o.needsMemory()
+	p.isLocal, p.hasWhole = p.isLocal || o.needsMemory(), p.hasWhole || o.stream == nil
 	return paths
 }
 

@@ -189,3 +189,31 @@ func TestClientsUploadToEachOther(t *testing.T) {
 		awaitUploads(uploads)
 	})
 }
+
+// The worker has a backlog of its own and an upload, as in the test above. Its other messages must still wait.
+func TestUploadingWorkerIsPausedForItsOtherMessages(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const count = 240
+		r := startSmallRouter(t)
+		results := r.Connect(t).Receiver("results")
+		consumeSteadily(t, results, 1, 50*time.Millisecond)
+		r.Connect(t).Receiver("files").AcceptAll()
+		worker := r.Connect(t)
+		worker.Conn.Patience = time.Hour
+		consumeSteadily(t, worker.Receiver("jobs"), 1, time.Second)
+		jobs, m := r.Connect(t).Sender(Named, "jobs"), Text(LargeBody(100_000))
+		for range 40 {
+			jobs.Send(m)
+		}
+		files, out := worker.Conn.Session().Sender(Named, "files"), worker.Sender(Named, "results")
+		files.AwaitCredit()
+		upload := files.Prepare(Text(LargeBody(3_000_000)))
+		for i := range count {
+			upload.SendUpTo(200_000 + i*10_000)
+			out.Send(m, Presettled)
+		}
+		upload.Finish()
+		expectArrivals(results, count)
+	})
+}
