@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"strings"
 
-	"qdrouter/amqp"
 	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
@@ -77,5 +76,5 @@ func IsForbidden(err error) bool {
 	if refused, ok := errors.AsType[*client.StatusError](err); ok {
 		return refused.Status == client.StatusForbidden
 	}
-	return strings.Contains(err.Error(), string(amqp.ErrCondUnauthorizedAccess))
+	return strings.Contains(err.Error(), "amqp:unauthorized-access")
 }
