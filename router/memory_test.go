@@ -110,7 +110,16 @@ func TestMemoryFull(t *testing.T) {
 func TestMemoryRelief(t *testing.T) {
 	g := memoryRig(t, 1<<20)
 	still := g.peer(nil).receiver("slow", 0)
-	list := g.peer(nil).sender("slow").sendMany(200, 4000, false)
+	sender := g.peer(nil).sender("slow")
+	list := sender.sendMany(1, 4000, false)
+	// A paused sender's last messages would race with the reclaim, and might form a new backlog.
+	eventually(t, "the consumer has stopped", func() bool {
+		out := still.out()
+		lc := out.conn.lock()
+		defer lc.unlock()
+		return lc.hasStopped(out, g.r.now())
+	})
+	list = append(list, sender.sendMany(199, 4000, false)...)
 	eventually(t, "the memory is free", func() bool {
 		g.run()
 		return g.r.budget.Used.Load() == 0 && len(list[99].dispositions) > 0
