@@ -16,8 +16,8 @@ import (
 // A movement records when an address has last taken a message. Small messages can pass streams that
 // are stuck at one of its consumers, so they say nothing about those.
 type movement struct {
-	moment        // for a message of any size
-	large  moment // for a large message, or a part of a streamed one
+	moment        // when the address last took a message of any size
+	large  moment // when the address last took a large message, or a part of a streamed one
 }
 
 // noteLarge records that the address has taken a large message, or a part of one. m may be nil.
@@ -65,7 +65,7 @@ type distantMovements struct {
 
 type distantAddress struct {
 	tenant address.Space
-	hash   uint32 // of the address as the client has written it
+	hash   uint32 // the hash of the address as the client has written it
 }
 
 func newDistantMovements() *distantMovements {

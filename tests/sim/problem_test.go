@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -60,7 +62,7 @@ var lifetimes = map[problem.Kind]time.Duration{
 func (r *run) inspectProblems() {
 	began := time.Now()
 	r.reportStale(func(p problem.Listed) bool { return !lingers(&p) && lifetimes[p.Kind] == 0 })
-	for _, kind := range []problem.Kind{problem.Elections, problem.QueueDrops} {
+	for _, kind := range slices.SortedFunc(maps.Keys(lifetimes), func(a, b problem.Kind) int { return cmp.Compare(lifetimes[a], lifetimes[b]) }) {
 		isOfKind := func(p problem.Listed) bool { return p.Kind == kind }
 		if slices.ContainsFunc(r.nodes, func(n *node) bool { return slices.ContainsFunc(n.Problems(), isOfKind) }) {
 			time.Sleep(time.Until(began.Add(lifetimes[kind])))
