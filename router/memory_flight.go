@@ -22,15 +22,13 @@ func (lc *lockedConn) updateFlight(in *inLink, hasMoved bool) {
 	if isCounted {
 		state.Bytes = in.flightBytes()
 	}
-	ended, awaited := w.large.ended, w.large.latest // an anonymous sender's messages each have their own address
 	if a != nil {
-		ended, awaited = &a.movedAt, &a.movedAt
+		state.AddressMovedAt = a.movedAt.Load()
+	} else if w.large.latest != nil { // an anonymous sender's messages each have their own address
+		state.AddressMovedAt = w.large.latest.Load()
 	}
-	if awaited != nil {
-		state.AddressMovedAt = awaited.Load()
-	}
-	if hasMoved && ended != nil {
-		ended.note(state.Now)
+	if hasMoved {
+		a.noteMoved(state.Now)
 		w.large.ended.noteLarge(state.Now)
 		w.large.ended = nil
 	}
@@ -174,10 +172,10 @@ func (cr *connReader) addHeldBack(paths []path, sign int) {
 
 // hasFullFlight reports whether the sender must wait before it adds n bytes to its flight, if other
 // clients add ahead bytes first. No connection may be locked.
-func (in *inLink) hasFullFlight(n, ahead int, now int64) bool {
+func (in *inLink) hasFullFlight(n, ahead int) bool {
 	lc := in.conn.lock()
 	defer lc.unlock()
-	return in.countsFlight() && !lc.isReceiving(now) && in.window.flight.Pauses(&lc.r.budget, int64(n), int64(ahead))
+	return in.countsFlight() && in.window.flight.Pauses(&lc.r.budget, int64(n), int64(ahead))
 }
 
 // noteStreamEnd counts a complete streamed message of size bytes towards its sender's window and

@@ -27,24 +27,49 @@ type path struct {
 	queue *queueEnd
 }
 
-// needsPause reports whether some of the bytes are not part of a stream. The session window slows only
-// streams (RT F63).
-func (p *path) needsPause() bool { return p.hasWhole || p.queue != nil || p.buffer != nil }
-
 // hasFullPath reports whether one of the paths is full, if other clients add ahead bytes first. No
 // connection may be locked.
 func hasFullPath(paths []path, ahead int, now int64) bool {
 	return slices.ContainsFunc(paths, func(p path) bool { return p.isFull(ahead, now) })
 }
 
-// isFull reports whether the path is moving, but has no space for its bytes if other clients add
-// ahead bytes first. No connection may be locked.
+// isFull reports whether the client must wait for the path: it is moving, has no space for its bytes if other
+// clients add ahead bytes first, and cannot be waiting for this client (RT F94c). No connection may be locked.
 func (p *path) isFull(ahead int, now int64) bool {
-	if p.queue != nil {
-		return p.hasFullOutbox(ahead, now)
+	waitsFor := func(s budget.Shortage) bool { return p.in.conn.consumption(now).AllowsPause(s) }
+	switch {
+	case p.queue != nil:
+		return p.hasFullOutbox(ahead, now) && waitsFor(budget.NoOutcomes)
+	case p.inFlight > 0 && p.in.hasFullFlight(p.inFlight, ahead) && waitsFor(budget.NoOutcomes):
+		return true
 	}
-	return (p.inFlight > 0 && p.in.hasFullFlight(p.inFlight, ahead, now)) || (p.isLocal && p.hasFullBacklog(ahead, now))
+	return p.isLocal && p.hasFullBacklog(ahead, now) && waitsFor(p.backlogShortage())
 }
+
+// backlogShortage returns the kind of backlog for which the path's bytes would wait. No connection may be locked.
+func (p *path) backlogShortage() budget.Shortage {
+	isOfStreams := !p.hasWhole
+	if p.buffer != nil {
+		lc := p.out.conn.lock()
+		isOfStreams = p.out.queue.n > 0 && p.out.queue.at(0).stream != nil
+		lc.unlock()
+	}
+	if isOfStreams {
+		return budget.StreamBacklog
+	}
+	return budget.WholeBacklog
+}
+
+// consumption describes the peer as a consumer. No connection may be locked.
+func (c *Conn) consumption(now int64) budget.Consumption {
+	lc := c.lock()
+	defer lc.unlock()
+	isReceiving := lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
+	return budget.Consumption{IsReceiving: isReceiving, HasLargeBacklog: c.hasLargeBacklog()}
+}
+
+// hasLargeBacklog reports whether more than a share of the memory waits in the queues of the connection's links.
+func (c *Conn) hasLargeBacklog() bool { return c.queuedBytes.Load() > c.r.budget.Share() }
 
 // hasFullOutbox is isFull for messages that their sender's outbox is to keep. Messages that are
 // merely on their way to a healthy queue do not make it full, unless they take 1/512 of the memory.
@@ -52,7 +77,7 @@ func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	lc, qe := p.in.conn.lock(), p.queue
 	defer lc.unlock()
 	isBehind := qe.kept.IsHolding() || !lc.account.IsLight(p.bytes)
-	return qe.kept.Len() > 0 && isBehind && qe.isMoving(now) && !lc.isReceiving(now) && lc.account.PausesOutbox(ahead, p.bytes)
+	return qe.kept.Len() > 0 && isBehind && qe.isMoving(now) && lc.account.PausesOutbox(ahead, p.bytes)
 }
 
 // isMoving reports whether a sender's queue has recently been sent a message by this router or accepted
@@ -70,12 +95,6 @@ func (qe *queueEnd) isMoving(now int64) bool {
 // queue takes none until it has drained a part of its size. The time is shorter than go-amqp's
 // WriteTimeout.
 const queuePatience = int64(20 * time.Second)
-
-// isReceiving reports whether the peer has got a message within the last few seconds. Such a client's
-// messages may be waiting for its own outcomes, as requests wait for those of their replies.
-func (lc *lockedConn) isReceiving(now int64) bool {
-	return lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
-}
 
 // hasFullBacklog is isFull for the memory of this router. An idle link takes the first client's
 // bytes in any case, because nothing that it could send would make space for them.

@@ -23,13 +23,9 @@ type memoryWait struct {
 	over    chan struct{}
 }
 
-// isAwaited reports whether a backlog cannot move until the reader continues: it needs the next part
-// of one of the client's streams, or credit that the client has sent behind them. The latter counts only if
-// nothing but streams would pass. No connection may be locked.
-func (w *memoryWait) isAwaited() bool {
-	hasOnlyStreams := !slices.ContainsFunc(w.paths, func(p path) bool { return p.needsPause() })
-	return slices.ContainsFunc(w.streams, func(s *stream) bool { return (hasOnlyStreams && s.from.conn.account.OverShare()) || s.isAwaited() })
-}
+// isAwaited reports whether a backlog needs the next part of one of the client's streams, and so cannot move
+// until the reader continues. No connection may be locked.
+func (w *memoryWait) isAwaited() bool { return slices.ContainsFunc(w.streams, (*stream).isAwaited) }
 
 // isMemoryShort reports whether senders may have to be slowed for the memory of this router, or of
 // the routers that follow.

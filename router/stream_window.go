@@ -44,7 +44,7 @@ func (s *session) backlogLimit() int64 {
 	switch {
 	case s.routed.Load():
 		return routedSessionLimit
-	case s.mustStopAtOnce():
+	case !s.conn.r.budget.HalfFree(0) && s.isSlowedByWindowAlone():
 		return 0
 	case s.conn.r.budget.Tight():
 		return minStreamBacklog
@@ -54,11 +54,13 @@ func (s *session) backlogLimit() int64 {
 	return min(max(minStreamBacklog, s.streams.longest.Load()), maxStreamBacklog)
 }
 
-// mustStopAtOnce reports whether the session carries one stream from another router, and half of the
-// memory is used. The router cannot pause another router, which may send any number of streams at
-// a time, so each stream that has to wait gets hardly any window.
-func (s *session) mustStopAtOnce() bool {
-	return s.conn.opts.Role.OfRouters() && s.inLinks.Load() == 1 && !s.routed.Load() && !s.conn.r.budget.HalfFree(0)
+// isSlowedByWindowAlone reports whether the session carries one stream at a time from a peer that is not paused
+// for its streams: another router, or a client with a large backlog (RT F94c). Such a peer may have any number of
+// sessions, so each gets hardly any window while memory is short.
+func (s *session) isSlowedByWindowAlone() bool {
+	c := s.conn
+	isUnpaused := c.opts.Role.OfRouters() || (c.opts.Role == RoleNormal && c.hasLargeBacklog())
+	return isUnpaused && s.inLinks.Load() == 1 && !s.routed.Load()
 }
 
 // reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half
@@ -83,7 +85,7 @@ func (s *session) closeWindow() {
 	s.streams.closed.Store(true)
 	s.s.Hold = true
 	s.s.HoldWindow = uint32(min(max(windowBytes/max(s.frameSize, 1), minWindowFrames), maxWindowFrames))
-	if s.mustStopAtOnce() {
+	if s.conn.r.budget.Tight() && s.isSlowedByWindowAlone() {
 		s.s.HoldWindow = stoppedWindowFrames
 	}
 	s.s.FlowDue()

@@ -163,31 +163,49 @@ func TestSlowUploadsDoNotPauseAnotherSender(t *testing.T) {
 	})
 }
 
-// If a client were paused, its router would not read the credit for which the other client's uploads wait.
+// RT F94c. If a client were paused, its router would not read the credit for which the other client's uploads wait. If its
+// session windows stayed wide instead, the uploads would leave no memory for the clients' other messages.
 func TestClientsUploadToEachOther(t *testing.T) {
 	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		n := startChain(t, line{0, 10_000_000})
-		time.Sleep(time.Minute)
-		clients := map[string]*Session{"east": n.site.Connect(t), "west": n.centre.Connect(t)}
-		for name, client := range clients {
-			client.Conn.Patience = time.Hour
-			consumeSteadily(t, client.Receiver(name), 1, 1200*time.Millisecond)
-		}
-		time.Sleep(5 * time.Second)
-		var uploads []*Delivery
-		for name, other := range map[string]string{"east": "west", "west": "east"} {
-			for range 12 {
-				s := clients[name].Conn.Session().Sender(Named, other)
-				s.AwaitCredit()
-				uploads = append(uploads, s.Prepare(Text(LargeBody(3_000_000))))
-			}
-		}
-		for _, d := range uploads {
-			go n.pace(d, 1_000_000, 0)
-		}
-		awaitUploads(uploads)
-	})
+	for name, c := range map[string]struct{ uploads, otherSize int }{
+		"tiny messages":  {12, 100},
+		"large messages": {12, 100_000},
+		"fewer uploads":  {8, 100_000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			Simulate(t, time.Millisecond, func(t *Simulation) {
+				n := startChain(t, line{0, 10_000_000})
+				time.Sleep(time.Minute)
+				clients := map[string]*Session{"east": n.site.Connect(t), "west": n.centre.Connect(t)}
+				for name, client := range clients {
+					client.Conn.Patience = time.Hour
+					consumeSteadily(t, client.Receiver(name), 1, 1200*time.Millisecond)
+					client.Conn.Session().Receiver(name + ".other").AcceptAll()
+				}
+				time.Sleep(5 * time.Second)
+				var sent []*Delivery
+				var others []*Sender
+				for name, peer := range map[string]string{"east": "west", "west": "east"} {
+					for range c.uploads {
+						s := clients[name].Conn.Session().Sender(Named, peer)
+						s.AwaitCredit()
+						sent = append(sent, s.Prepare(Text(LargeBody(3_000_000))))
+					}
+					others = append(others, clients[name].Conn.Session().Sender(Named, peer+".other"))
+				}
+				for _, d := range sent {
+					go n.pace(d, 1_000_000, 0)
+				}
+				for range 50 {
+					time.Sleep(200 * time.Millisecond)
+					for _, s := range others {
+						sent = append(sent, s.Send(Text(LargeBody(c.otherSize))))
+					}
+				}
+				awaitUploads(sent)
+			})
+		})
+	}
 }
 
 // The worker has a backlog of its own and an upload, as in the test above. Its other messages must still wait.

@@ -1,0 +1,33 @@
+package budget
+
+// A paused client's credit and outcomes are not read either. So a client that also consumes is not paused
+// for a path that may be waiting for that client (RT F94c). This file decides which paths those are.
+
+// A Shortage is the reason why the path of a client's message has no space.
+type Shortage int
+
+const (
+	// WholeBacklog means that a consumer or a connection has yet to take earlier messages.
+	WholeBacklog Shortage = iota
+	// StreamBacklog means that a consumer, which may be at another router, has yet to take earlier streams.
+	StreamBacklog
+	// NoOutcomes means that other routers or a queue have yet to settle earlier messages.
+	NoOutcomes
+)
+
+// Consumption describes a client as a consumer.
+type Consumption struct {
+	IsReceiving     bool // the client has got a message within the last few seconds
+	HasLargeBacklog bool // more than [Budget.Share] bytes wait for the client's consumers
+}
+
+// AllowsPause reports whether the client may be paused for a shortage.
+func (c Consumption) AllowsPause(s Shortage) bool {
+	switch s {
+	case NoOutcomes: // a service may settle a request only when the client has settled the reply
+		return !c.IsReceiving
+	case StreamBacklog: // the streams' consumer may be paused for this client's backlog; session windows slow the streams instead
+		return !c.HasLargeBacklog
+	}
+	return true // only a pause slows whole messages that are sent within credit
+}
