@@ -127,6 +127,9 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 			lc.spare = nil
 			lc.eng.OutTaken()
 			lc.pendingSeen = 0
+			if lc.fair != nil {
+				lc.fair.owed = 0
+			}
 		}
 		lc.writing = true
 		lc.writingBytes = len(out)

@@ -37,13 +37,14 @@ func (b *Batch) Age(now int64) {
 func (b *Batch) Size() int { return max(b.size, MinBatch) }
 
 // Wrote adapts the size limit to a finished write. The limit shrinks if the write has waited long
-// for the socket, and otherwise doubles if the write has used at least half of it.
+// for the socket, and otherwise grows by an eighth if the write has used at least half of it. Even a slow link's
+// socket takes the start of a burst at once, so faster growth would let seconds of output be encoded ahead.
 func (b *Batch) Wrote(bytes int, waited time.Duration) {
 	b.used = 2*bytes >= b.Size()
 	switch {
 	case waited > batchTime:
 		b.size = min(b.size, int(time.Duration(bytes)*batchTime/waited))
 	case b.used:
-		b.size = min(2*b.Size(), MaxBatch)
+		b.size = min(b.Size()+b.Size()/8, MaxBatch)
 	}
 }
