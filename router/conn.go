@@ -43,7 +43,6 @@ type Conn struct {
 	linkAccount budget.Account // charged for the connection's sessions and links
 	account     budget.Account // charged for data queued for the peer and for the peer's incomplete messages
 	inBacklogs  atomic.Int64   // the part of account that waits on senders' broker links
-	queuedBytes atomic.Int64   // the part of account that waits in the queues of outgoing links
 
 	workHint           atomic.Int32 // hint: the index in batch.work where this connection was last found
 	lastRead           atomic.Int64 // nanoseconds on the router's clock

@@ -32,6 +32,7 @@ type lockedConn struct {
 	writingBytes      int                        // size of the buffer being written
 	pendingSeen       int                        // the bytes of eng.Pending() that noteCongestion has counted, or that had a fair turn
 	outputCharged     int                        // bytes of output charged to the account
+	queuedBytes       int64                      // bytes in the queues of all outgoing links
 	dead              bool                       // the socket accepts no more output
 	cutAfterFlush     bool                       // close the socket once all output is written
 	hasConsumed       bool                       // the client has had a message whose acknowledgement a broker confirms

@@ -8,7 +8,7 @@ const (
 	windowBytes            = 4 << 20   // target size of the incoming window
 	minWindowFrames        = 256       // lower bound of a session window, in frames
 	maxWindowFrames        = 2048      // upper bound of a session window, in frames
-	stoppedWindowFrames    = 4         // the closed window of a session that must stop at once, in frames
+	stoppedWindowFrames    = 4         // the frames that another router may add to a blocked stream while memory is short
 	firstWindowBytes       = 24 << 20  // size of a session's first window
 	longMessageSize        = 2 << 20   // a longer message gives its session an unlimited window
 	streamThreshold        = 131072    // a message of this size is streamed (RT F59)

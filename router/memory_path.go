@@ -57,7 +57,7 @@ func (p *path) backlogShortage() budget.Shortage {
 	if isOfStreams {
 		return budget.StreamBacklog
 	}
-	return budget.WholeBacklog
+	return budget.UnstreamedBacklog
 }
 
 // consumption describes the peer as a consumer. No connection may be locked.
@@ -65,11 +65,8 @@ func (c *Conn) consumption(now int64) budget.Consumption {
 	lc := c.lock()
 	defer lc.unlock()
 	isReceiving := lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
-	return budget.Consumption{IsReceiving: isReceiving, HasLargeBacklog: c.hasLargeBacklog()}
+	return budget.Consumption{IsReceiving: isReceiving, HasLargeBacklog: lc.queuedBytes > c.r.budget.Share()}
 }
-
-// hasLargeBacklog reports whether more than a share of the memory waits in the queues of the connection's links.
-func (c *Conn) hasLargeBacklog() bool { return c.queuedBytes.Load() > c.r.budget.Share() }
 
 // hasFullOutbox is isFull for messages that their sender's outbox is to keep. Messages that are
 // merely on their way to a healthy queue do not make it full, unless they take 1/512 of the memory.

@@ -252,11 +252,12 @@ func (r *Router) wakeReaders(now int64) {
 // what each client adds before the router can stop it, and the buffer that a paused reader holds.
 const smallReadSize = 32 << 10
 
-// readsLittle reports whether the reader is to use a buffer of smallReadSize: memory is short, or
-// the router has paused the reader within the last second.
+// readsLittle reports whether the reader is to use a buffer of smallReadSize: the router may soon pause
+// it, or has done so within the last second. Small reads begin no earlier, because they leave more in
+// the socket of a client that closes abruptly.
 func (cr *connReader) readsLittle(now int64) bool {
 	wasPaused := cr.resumedAt.Load() != 0 && now-cr.resumedAt.Load() < int64(time.Second)
-	return wasPaused || cr.mayWaitForMemory()
+	return wasPaused || (cr.opts.Role == RoleNormal && cr.r.budget.NearsPause())
 }
 
 // heardSince returns since, or the end of the reader's latest pause if that is later. A peer's

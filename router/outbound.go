@@ -282,7 +282,7 @@ func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 // chargeQueued adds n, which may be negative, to the bytes charged for the link's queue.
 func (lc *lockedConn) chargeQueued(out *outLink, n int) {
 	out.queuedBytes += n
-	lc.queuedBytes.Add(int64(n))
+	lc.queuedBytes += int64(n)
 	if out.backlog != nil {
 		out.backlog.Used.Add(int64(n))
 		lc.inBacklogs.Add(int64(n))

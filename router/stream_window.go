@@ -44,7 +44,7 @@ func (s *session) backlogLimit() int64 {
 	switch {
 	case s.routed.Load():
 		return routedSessionLimit
-	case !s.conn.r.budget.HalfFree(0) && s.isSlowedByWindowAlone():
+	case !s.conn.r.budget.HalfFree(0) && s.carriesOneRouterStream():
 		return 0
 	case s.conn.r.budget.Tight():
 		return minStreamBacklog
@@ -54,13 +54,12 @@ func (s *session) backlogLimit() int64 {
 	return min(max(minStreamBacklog, s.streams.longest.Load()), maxStreamBacklog)
 }
 
-// isSlowedByWindowAlone reports whether the session carries one stream at a time from a peer that is not paused
-// for its streams: another router, or a client with a large backlog (RT F94c). Such a peer may have any number of
-// sessions, so each gets hardly any window while memory is short.
-func (s *session) isSlowedByWindowAlone() bool {
-	c := s.conn
-	isUnpaused := c.opts.Role.OfRouters() || (c.opts.Role == RoleNormal && c.hasLargeBacklog())
-	return isUnpaused && s.inLinks.Load() == 1 && !s.routed.Load()
+// carriesOneRouterStream reports whether the session carries one stream at a time from another router. The router
+// cannot pause another router, which may have any number of such sessions, so each gets hardly any window while
+// memory is short. A client's session keeps its window: messages for other consumers may follow the stream, and a
+// closing client discards what waits for the window.
+func (s *session) carriesOneRouterStream() bool {
+	return s.conn.opts.Role.OfRouters() && s.inLinks.Load() == 1 && !s.routed.Load()
 }
 
 // reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half
@@ -85,7 +84,7 @@ func (s *session) closeWindow() {
 	s.streams.closed.Store(true)
 	s.s.Hold = true
 	s.s.HoldWindow = uint32(min(max(windowBytes/max(s.frameSize, 1), minWindowFrames), maxWindowFrames))
-	if s.conn.r.budget.Tight() && s.isSlowedByWindowAlone() {
+	if s.conn.r.budget.Tight() && s.carriesOneRouterStream() {
 		s.s.HoldWindow = stoppedWindowFrames
 	}
 	s.s.FlowDue()

@@ -35,6 +35,12 @@ func (a *Account) Pauses(isHeavy bool, n int) bool {
 	return all > level && !a.FitsPart(a.Used.Load()-reserve, n+int(reserve))
 }
 
+// NearsPause reports whether the memory in use, or the bytes in flight, exceed 5/8 of the limit. That is more than
+// one read below the lowest level at which a client is paused.
+func (b *Budget) NearsPause() bool {
+	return max(b.Used.Load(), b.flights.bytes.Load()) > b.Limit.Load()/8*5
+}
+
 // PausesOutbox reports whether a client must not be read before n more bytes are kept for a queue that
 // is taking messages (QUEUE 9.3), if other clients add ahead bytes first. The level lies two shares below
 // the one at which [Account.Fits] can fail. A slow queue's senders keep the memory at that level, so a

@@ -156,3 +156,18 @@ func TestStanding(t *testing.T) {
 		}
 	}
 }
+
+func TestSmallReadsBeginShortlyBeforeAPause(t *testing.T) {
+	for _, c := range []struct {
+		used, inFlight int64
+		want           bool
+	}{{60, 60, false}, {63, 0, true}, {0, 63, true}} {
+		var b Budget
+		b.Limit.Store(100 << 20)
+		b.Used.Store(c.used << 20)
+		new(Flight).Update(&b, FlightState{Bytes: c.inFlight << 20})
+		if b.NearsPause() != c.want {
+			t.Errorf("%+v: got %v", c, b.NearsPause())
+		}
+	}
+}

@@ -1,15 +1,15 @@
 package budget
 
-// A paused client's credit and outcomes are not read either. So a client that also consumes is not paused
-// for a path that may be waiting for that client (RT F94c). This file decides which paths those are.
+// The router reads nothing from a paused client, not even its credit and outcomes. So a client that also consumes is
+// not paused for a path that may be waiting for that client (RT F94c). This file decides which paths those are.
 
 // A Shortage is the reason why the path of a client's message has no space.
 type Shortage int
 
 const (
-	// WholeBacklog means that a consumer or a connection has yet to take earlier messages.
-	WholeBacklog Shortage = iota
-	// StreamBacklog means that a consumer, which may be at another router, has yet to take earlier streams.
+	// UnstreamedBacklog means that a consumer or router has yet to take earlier messages that are not streamed.
+	UnstreamedBacklog Shortage = iota
+	// StreamBacklog means that a consumer, which may be at another router, has yet to take earlier streamed messages.
 	StreamBacklog
 	// NoOutcomes means that other routers or a queue have yet to settle earlier messages.
 	NoOutcomes
@@ -26,8 +26,8 @@ func (c Consumption) AllowsPause(s Shortage) bool {
 	switch s {
 	case NoOutcomes: // a service may settle a request only when the client has settled the reply
 		return !c.IsReceiving
-	case StreamBacklog: // the streams' consumer may be paused for this client's backlog; session windows slow the streams instead
+	case StreamBacklog: // the streams' consumer may be paused for this client's backlog; session windows still slow the streams
 		return !c.HasLargeBacklog
 	}
-	return true // only a pause slows whole messages that are sent within credit
+	return true // nothing but a pause slows unstreamed messages that are sent within credit
 }

@@ -13,7 +13,7 @@ func TestConsumingClientIsNotPausedForWhatMayAwaitIt(t *testing.T) {
 		"receives, with a backlog":      {Consumption{IsReceiving: true, HasLargeBacklog: true}, true, false, false},
 		"has a backlog and has stopped": {Consumption{HasLargeBacklog: true}, true, false, true},
 	} {
-		for shortage, want := range map[Shortage]bool{WholeBacklog: c.whole, StreamBacklog: c.streams, NoOutcomes: c.noOutcomes} {
+		for shortage, want := range map[Shortage]bool{UnstreamedBacklog: c.whole, StreamBacklog: c.streams, NoOutcomes: c.noOutcomes} {
 			if got := c.client.AllowsPause(shortage); got != want {
 				t.Errorf("a client that %s, shortage %d: AllowsPause is %v", name, shortage, got)
 			}

@@ -1,6 +1,7 @@
 package distance
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -163,14 +164,13 @@ func TestSlowUploadsDoNotPauseAnotherSender(t *testing.T) {
 	})
 }
 
-// RT F94c. If a client were paused, its router would not read the credit for which the other client's uploads wait. If its
-// session windows stayed wide instead, the uploads would leave no memory for the clients' other messages.
+// RT F94c. If a client were paused, its router would not read the credit for which the other client's uploads wait.
+// The clients' other messages need buffers meanwhile, and may be refused.
 func TestClientsUploadToEachOther(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ uploads, otherSize int }{
-		"tiny messages":  {12, 100},
-		"large messages": {12, 100_000},
-		"fewer uploads":  {8, 100_000},
+	for name, otherSize := range map[string]int{
+		"beside messages of one frame":      100,
+		"beside messages of several frames": 100_000,
 	} {
 		t.Run(name, func(t *testing.T) {
 			Simulate(t, time.Millisecond, func(t *Simulation) {
@@ -183,26 +183,30 @@ func TestClientsUploadToEachOther(t *testing.T) {
 					client.Conn.Session().Receiver(name + ".other").AcceptAll()
 				}
 				time.Sleep(5 * time.Second)
-				var sent []*Delivery
+				var uploads []*Delivery
 				var others []*Sender
 				for name, peer := range map[string]string{"east": "west", "west": "east"} {
-					for range c.uploads {
+					for range 12 {
 						s := clients[name].Conn.Session().Sender(Named, peer)
 						s.AwaitCredit()
-						sent = append(sent, s.Prepare(Text(LargeBody(3_000_000))))
+						uploads = append(uploads, s.Prepare(Text(LargeBody(3_000_000))))
 					}
 					others = append(others, clients[name].Conn.Session().Sender(Named, peer+".other"))
 				}
-				for _, d := range sent {
+				for _, d := range uploads {
 					go n.pace(d, 1_000_000, 0)
 				}
-				for range 50 {
-					time.Sleep(200 * time.Millisecond)
-					for _, s := range others {
-						sent = append(sent, s.Send(Text(LargeBody(c.otherSize))))
-					}
+				var sending sync.WaitGroup
+				for _, s := range others {
+					s.AwaitCredit()
+					sending.Go(func() {
+						for range 50 {
+							n.pace(s.Prepare(Text(LargeBody(otherSize))), 1_000_000, 100*time.Millisecond)
+						}
+					})
 				}
-				awaitUploads(sent)
+				sending.Wait()
+				awaitUploads(uploads)
 			})
 		})
 	}
@@ -233,5 +237,47 @@ func TestUploadingWorkerIsPausedForItsOtherMessages(t *testing.T) {
 		}
 		upload.Finish()
 		expectArrivals(results, count)
+	})
+}
+
+// RT F63. The consumer takes one upload at a time. The routers' windows stop the others before half of the memory is used.
+func TestFewLongUploadsStayWithinTheMemory(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+		n.centre.Connect(t).Receiver("files").AcceptAll()
+		agent := n.centre.Agent(t)
+		time.Sleep(5 * time.Second)
+		uploads := n.upload(8, 8_000_000, 1_000_000, 0)
+		for range 20 {
+			time.Sleep(time.Second)
+			if used := memoryUsed(agent); !Matches(used, AtMost(smallMemory)) {
+				t.Errorf("the consumer's router uses %v bytes", used)
+			}
+		}
+		awaitUploads(uploads)
+	})
+}
+
+// RT F94c. A service with a backlog of requests has one large reply waiting for a requester without credit.
+func TestWaitingReplyHoldsUpNoOtherReply(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := startSmallRouter(t)
+		r.Connect(t).Receiver("stopped")
+		r.Connect(t).Receiver("healthy").AcceptAll()
+		service := r.Connect(t)
+		consumeSteadily(t, service.Receiver("requests"), 1, time.Second)
+		requests := r.Connect(t).Sender(Named, "requests")
+		for range 90 {
+			requests.Send(Text(LargeBody(100_000)))
+		}
+		time.Sleep(time.Second)
+		replies := service.Sender(Anonymous, "stopped")
+		replies.Send(Text(LargeBody(200_000)))
+		replies.Address = "healthy"
+		for range 20 {
+			replies.Put(Text("m"))
+		}
 	})
 }
