@@ -206,9 +206,9 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 // DetachRelayedConsumers ends the links to queues that cross this router on behalf of consumers at
 // other routers, which then attach again.
 //
-// An older router nearer to the queue keeps taking messages for a paused consumer, and reports the
+// An older router nearer to the queue may still hold messages for a paused consumer, and reports the
 // end of its connection to this router as an error. The queue would count those messages as failed
-// deliveries, and might dead-letter them. An orderly detach releases them instead.
+// deliveries, and might dead-letter them. After a detach, they keep their delivery attempts.
 func (r *Router) DetachRelayedConsumers() {
 	for _, c := range r.allConns() {
 		if !c.opts.Role.OfRouters() {

@@ -193,8 +193,8 @@ func TestClientsUploadToEachOther(t *testing.T) {
 					}
 					others = append(others, clients[name].Conn.Session().Sender(Named, peer+".other"))
 				}
-				for _, d := range uploads {
-					go n.pace(d, 1_000_000, 0)
+				for i, d := range uploads {
+					go n.pace(d, 1_000_000, time.Duration(i%12)*20*time.Millisecond) // a client's incomplete messages have a limit
 				}
 				var sending sync.WaitGroup
 				for _, s := range others {
