@@ -46,7 +46,8 @@ func (p *path) isFull(ahead int, now int64) bool {
 	return p.isLocal && p.hasFullBacklog(ahead, now) && waitsFor(p.backlogShortage())
 }
 
-// backlogShortage returns the kind of backlog for which the path's bytes would wait. No connection may be locked.
+// backlogShortage classifies the wait of the path's bytes for a backlog: by the bytes themselves or, if they are for a
+// buffer, by the first message of the backlog that is to free the memory. No connection may be locked.
 func (p *path) backlogShortage() budget.Shortage {
 	isOfStreams := !p.hasWhole
 	if p.buffer != nil {

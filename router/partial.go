@@ -72,6 +72,9 @@ func (in *inLink) beginPartial(p *partialDelivery) {
 // endPartial unregisters the link's partial delivery after its last frame or an abort.
 func (in *inLink) endPartial() {
 	in.sess.partials.Take(in.partial.id)
+	if in.partial.copies != nil {
+		in.copies.Store(nil)
+	}
 	in.partial = nil
 }
 
@@ -325,6 +328,9 @@ func (cr *connReader) routePartial(p *partialDelivery, m *message) {
 	}
 	in.sess.streams.noteStart()
 	cr.sendCopies(m, legs, p)
+	if copies := p.copies; m.incomplete {
+		in.copies.Store(&copies)
+	}
 }
 
 // newStream creates the stream for one destination and adds it to p.copies. A stream to another

@@ -35,8 +35,8 @@ func (a *Account) Pauses(isHeavy bool, n int) bool {
 	return all > level && !a.FitsPart(a.Used.Load()-reserve, n+int(reserve))
 }
 
-// NearsPause reports whether the memory in use, or the bytes in flight, exceed 5/8 of the limit. That is more than
-// one read below the lowest level at which a client is paused.
+// NearsPause reports whether the memory in use, or the bytes in flight, exceed 5/8 of the limit. No client is paused
+// below 11/16, and one read cannot cover the distance between those levels.
 func (b *Budget) NearsPause() bool {
 	return max(b.Used.Load(), b.flights.bytes.Load()) > b.Limit.Load()/8*5
 }

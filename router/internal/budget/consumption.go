@@ -7,9 +7,9 @@ package budget
 type Shortage int
 
 const (
-	// UnstreamedBacklog means that a consumer or router has yet to take earlier messages that are not streamed.
+	// UnstreamedBacklog means that a message that is not streamed would wait for a consumer or router to take earlier messages.
 	UnstreamedBacklog Shortage = iota
-	// StreamBacklog means that a consumer, which may be at another router, has yet to take earlier streamed messages.
+	// StreamBacklog means that part of a streamed message would wait in that way, or a buffer for the memory that streams hold.
 	StreamBacklog
 	// NoOutcomes means that other routers or a queue have yet to settle earlier messages.
 	NoOutcomes

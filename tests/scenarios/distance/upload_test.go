@@ -260,7 +260,7 @@ func TestFewLongUploadsStayWithinTheMemory(t *testing.T) {
 }
 
 // RT F94c. A service with a backlog of requests has one large reply waiting for a requester without credit.
-func TestWaitingReplyHoldsUpNoOtherReply(t *testing.T) {
+func TestWaitingReplyBlocksNoOtherReply(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		r := startSmallRouter(t)
@@ -280,4 +280,47 @@ func TestWaitingReplyHoldsUpNoOtherReply(t *testing.T) {
 			replies.Put(Text("m"))
 		}
 	})
+}
+
+// RT F63a. The consumer takes one upload at a time, and the other uploads close the window that the first one needs.
+// Uploads for which the memory does not suffice are released.
+func TestUploadsInOneSessionDoNotStarveTheFirst(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		from   func(*chain) *Router
+		size   int
+		allFit bool
+	}{
+		"one router":                {func(n *chain) *Router { return n.centre }, 2_500_000, true},
+		"two routers":               {atSite, 5_500_000, true},
+		"one router, out of space":  {func(n *chain) *Router { return n.centre }, 8_000_000, false},
+		"two routers, out of space": {atSite, 16_000_000, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			Simulate(t, time.Millisecond, func(t *Simulation) {
+				n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+				n.centre.Connect(t).Receiver("files").AcceptAll()
+				time.Sleep(5 * time.Second)
+				client := c.from(n).Connect(t)
+				client.Conn.Patience = time.Minute
+				var uploads []*Delivery
+				for range 4 {
+					s := client.Sender(Named, "files")
+					s.AwaitCredit()
+					uploads = append(uploads, s.Prepare(Text(LargeBody(c.size))))
+				}
+				for part := 16_000; uploads[0].Offset < len(uploads[0].Payload); part += 16_000 {
+					for _, d := range uploads {
+						d.SendUpTo(min(part, len(d.Payload)))
+					}
+					time.Sleep(4 * time.Millisecond)
+				}
+				for _, d := range uploads {
+					if got := d.Outcome(); got.Code != amqp.CodeAccepted && (c.allFit || got.Code != amqp.CodeReleased) {
+						t.Errorf("an upload has the outcome %v", got)
+					}
+				}
+			})
+		})
+	}
 }
