@@ -381,7 +381,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if d.arriving {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
-				if report && !isSizeRefusal(r.state) {
+				if report && !isSizeRefusal(r.state) && !lc.remote.Load().awaitsLastFrame {
 					d.concluded = lc.boundary.Concludes(r.state)
 					lc.disposeReceived(s, id, id, false, lc.stateForSender(r.state, code), b) // report the outcome now, and settle after the last frame (RT F57)
 				}

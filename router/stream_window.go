@@ -15,21 +15,18 @@ type streamWindow struct {
 	// outgoing links. Above backlogLimit the incoming window is closed; at half of that it reopens.
 	backlog atomic.Int64
 	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
-	widened atomic.Int64 // the limit that has ended a deadlock since the backlog was last empty, or 0; see reviewWindow
 	closed  atomic.Bool  // the window is closed; written with the connection locked, together with s.Hold
 
 	// keepsTooMuch is set while the window is closed because the messages that the router retains
 	// for the session's queues use too much memory. The connection's lock guards it.
 	keepsTooMuch bool
-	watched      bool // reviewWindow is due; the connection's lock guards it
 }
 
-// noteStart resets what has raised the backlog's limit, when a new stream begins and the session has
-// no backlog.
+// noteStart resets the recorded length of the longest stream when a new stream begins and the
+// session has no backlog.
 func (w *streamWindow) noteStart() {
 	if w.backlog.Load() == 0 {
 		w.longest.Store(0)
-		w.widened.Store(0)
 	}
 }
 
@@ -40,18 +37,10 @@ func (w *streamWindow) noteLength(size int) {
 	}
 }
 
-// backlogLimit returns the stream backlog, in bytes, above which the session's window is closed.
+// backlogLimit returns the stream backlog, in bytes, above which the session's window is closed. It
+// grows with the longest stream, so that a sender is paused a few times per message rather than per
+// megabyte, and one blocked message does not stop the session's other links.
 func (s *session) backlogLimit() int64 {
-	if widened := s.streams.widened.Load(); widened > 0 && !s.conn.r.budget.Full() {
-		return max(widened, s.usualBacklogLimit())
-	}
-	return s.usualBacklogLimit()
-}
-
-// usualBacklogLimit is backlogLimit for a session without a starved stream. It grows with the longest
-// stream, so that a sender is paused a few times per message rather than per megabyte, and one blocked
-// message does not stop the session's other links.
-func (s *session) usualBacklogLimit() int64 {
 	switch {
 	case s.routed.Load():
 		return routedSessionLimit
@@ -155,7 +144,6 @@ func (cr *connReader) renewWindows() {
 		case held > 0 && held > s.backlogLimit():
 			cr.lock()
 			s.closeWindow()
-			s.watchWindow()
 			cr.unlock()
 			cr.b.scheduleFlush(cr.Conn)
 			if s.streams.backlog.Load() <= s.backlogLimit()/2 { // the backlog shrank meanwhile, and no other goroutine will reopen the window
@@ -204,7 +192,7 @@ func (cr *connReader) liftWindow(s *session) {
 // the window gets another flow.
 func (cr *connReader) enforceClosedWindow(s *session, held int64) {
 	cr.lock()
-	if held > maxStreamBacklog+s.streams.widened.Load() && cr.r.budget.Full() && !s.s.Ended() {
+	if held > maxStreamBacklog && cr.r.budget.Full() && !s.s.Ended() {
 		cr.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: memory is exhausted and %d bytes from the session are waiting for slow receivers", cr.opts.ID, held)
 		frameHandler{cr.Conn}.endSession(s.s, errClosedWindow)
 	} else if s.s.HoldPassed() {

@@ -71,3 +71,10 @@ func (t Traits) LeavesWithoutClose(o *amqp.Open) bool {
 	isRhea := !o.ChannelMax.Set && !o.MaxFrameSize.Set && o.Properties.IsNull() // rhea's default open has none of these
 	return t.IsProton(o) || isRhea
 }
+
+// ReadsOneDisposition reports whether the client with this open ignores all but the first disposition of a message. Its
+// send then never returns if that one arrives before the message's last frame is sent. go-amqp is such a client, and is
+// recognized by the limits of its default open.
+func ReadsOneDisposition(o *amqp.Open) bool {
+	return !o.ChannelMax.Set && o.MaxFrameSize == amqp.Some[uint32](65536)
+}

@@ -350,3 +350,38 @@ func runRing(g *testnet.GoClient, number string) rig.Report {
 	wg.Wait()
 	return rig.Report{"clients": float64(n), "received": float64(n * messageCount), "outcomes": outcomes.Count}
 }
+
+// RT F57. The consumer has no credit, so the session window stops the message long before its last frame.
+func TestGoAMQPLearnsThatAnUnfinishedMessageIsReleased(t *testing.T) {
+	r := rig.Start(t, rig.Config{})
+	consumer, ctx := rig.Dial(t, r.URL(t), nil)
+	receiver, err := consumer.NewReceiver(ctx, "files", &amqp.ReceiverOptions{Credit: -1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	producer, _ := rig.Dial(t, r.URL(t), nil)
+	sender, err := producer.NewSender(ctx, "files", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var state amqp.DeliveryState
+	var sendErr error
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() {
+		var receipt amqp.SendReceipt
+		if receipt, sendErr = sender.SendWithReceipt(ctx, amqp.NewMessage(make([]byte, 80<<20)), nil); sendErr == nil {
+			state, sendErr = receipt.Wait(ctx)
+		}
+	})
+	rig.Eventually(t, time.Minute, func() bool {
+		return rig.Number(r.Query(t, "router", "messageMemoryUsed")[0]["messageMemoryUsed"]) > 1<<20
+	}, func() string { return "the message has not begun to arrive" })
+	if err := receiver.Close(ctx); err != nil {
+		t.Error(err)
+	}
+	sending.Wait()
+	if _, isReleased := state.(*amqp.StateReleased); !isReleased {
+		t.Errorf("got %T and the error %v, want released", state, sendErr)
+	}
+}
