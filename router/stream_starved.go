@@ -1,51 +1,48 @@
 package router
 
 import (
-	"slices"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/timing"
 )
 
 // A session can interleave several streams, and a consumer takes them one at a time. The later streams then close the
-// session's window, although they wait for the first, which needs that window. This file ends such a deadlock by
-// widening the window (RT F63a).
-
-// starvationPatience is how long the backlog of a closed window must stay unchanged before the window is widened.
-const starvationPatience = time.Second
+// session's window, although they wait for the first, which needs that window. This file ends such a deadlock: bytes
+// that wait behind an unfinished stream of their own session stop counting against its window (RT F63a).
 
 // watchWindow checks a session's closed window until it reopens. The session's connection must be locked.
 func (s *session) watchWindow() {
-	if s.inLinks.Load() > 1 && !s.routed.Load() && !s.streams.watched {
+	if s.inLinks.Load() > 1 && !s.streams.watched {
 		s.streams.watched = true
-		s.conn.r.postCall(func(co *core) { co.reviewWindow(s, -1) })
+		s.conn.r.postCall(func(co *core) { co.reviewWindow(s, 0) })
 	}
 }
 
-// reviewWindow lets a session's backlog double if its closed window starves a stream. was is the backlog at the
-// previous call. If the memory is full instead, reclaimMemory returns the waiting streams to their senders.
-func (co *core) reviewWindow(s *session, was int64) {
-	w := &s.streams
+// reviewWindow ends the deadlocks of a session whose window is closed. If the memory is full, it leaves them to
+// reclaimMemory. pause is the previous polling interval.
+func (co *core) reviewWindow(s *session, pause time.Duration) {
 	lc := s.conn.lock()
-	isClosed := w.closed.Load() && !lc.dead && !s.s.Ended()
-	w.watched = isClosed
-	backlog := w.backlog.Load()
-	var arriving []*stream
-	if isClosed && backlog == was {
-		arriving = s.arrivingCopies()
-	}
+	isClosed := s.streams.closed.Load() && !lc.dead && !s.s.Ended()
+	s.streams.watched = isClosed
+	arriving := s.arrivingCopies()
 	lc.unlock()
-	switch {
-	case !slices.ContainsFunc(arriving, (*stream).isStarved):
-	case co.budget.Full():
+	if !isClosed {
+		return
+	}
+	if co.budget.Full() {
 		co.requestMemoryCheck()
-	default:
-		w.widened.Store(2 * backlog)
-		co.withConnLocked(s.conn, func(*lockedConn, *batch) { s.reopenWindow() })
+	} else {
+		for _, first := range arriving {
+			co.withConnLocked(first.out.conn, func(lc *lockedConn, b *batch) {
+				for _, later := range lc.streamsBehind(first, b.now) {
+					later.endBackpressure(b)
+				}
+			})
+		}
 	}
-	if isClosed {
-		co.after(starvationPatience, func() { co.reviewWindow(s, backlog) })
-	}
+	pause = timing.Backoff{First: 50 * time.Millisecond, Max: time.Second}.Next(pause)
+	co.after(pause, func() { co.reviewWindow(s, pause) })
 }
 
 // arrivingCopies returns the copies of the session's streamed messages that lack their last frame. The session's
@@ -61,10 +58,27 @@ func (s *session) arrivingCopies() (copies []*stream) {
 	return copies
 }
 
-// isStarved reports whether the stream's link needs its next part, and other messages may be waiting behind it. That is
-// assumed if the link leads to another router. No connection may be locked.
-func (s *stream) isStarved() bool {
-	lc := s.out.conn.lock()
-	defer lc.unlock()
-	return s.out.awaitedStream() == s && (lc.opts.Role.OfRouters() || s.out.hasBacklog())
+// streamsBehind returns the streams of the same session that wait until more of first has arrived. The queues of
+// another router are unknown. So a stream counts as waiting there if it has the same address, and that router has
+// kept its window closed for longer than a network may pause.
+func (lc *lockedConn) streamsBehind(first *stream, now int64) (behind []*stream) {
+	if first.out.awaitedStream() != first {
+		return nil
+	}
+	addFrom := func(out *outLink) {
+		for it := range out.queue.all() {
+			if s := it.stream; s != nil && s != first && s.from.sess == first.from.sess && s.address == first.address {
+				behind = append(behind, s)
+			}
+		}
+	}
+	addFrom(first.out)
+	if first.address != nil {
+		lc.forEachLink(func(l *link) {
+			if out := l.out; out != nil && l.linkType == linkStream && out.sess.s.OutWindow() == 0 && out.stall.blockedAt != 0 && now > lc.blockedSince(out) {
+				addFrom(out)
+			}
+		})
+	}
+	return behind
 }

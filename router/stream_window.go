@@ -20,6 +20,7 @@ type streamWindow struct {
 	// keepsTooMuch is set while the window is closed because the messages that the router retains
 	// for the session's queues use too much memory. The connection's lock guards it.
 	keepsTooMuch bool
+	watched      bool // reviewWindow is due; the connection's lock guards it
 }
 
 // noteStart resets the recorded length of the longest stream when a new stream begins and the
@@ -88,6 +89,7 @@ func (s *session) closeWindow() {
 		s.s.HoldWindow = stoppedWindowFrames
 	}
 	s.s.FlowDue()
+	s.watchWindow()
 }
 
 // checkOutboxes closes a session's incoming window if the messages that the router retains until

@@ -9,7 +9,8 @@ type Shortage int
 const (
 	// UnstreamedBacklog means that a message that is not streamed would wait for a consumer or router to take earlier messages.
 	UnstreamedBacklog Shortage = iota
-	// StreamBacklog means that part of a streamed message would wait in that way, or a buffer for the memory that streams hold.
+	// StreamBacklog means the same for part of a streamed message. It also covers the buffer of an incomplete message that
+	// would wait for streamed messages to free their memory.
 	StreamBacklog
 	// NoOutcomes means that other routers or a queue have yet to settle earlier messages.
 	NoOutcomes

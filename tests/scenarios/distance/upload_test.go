@@ -324,3 +324,29 @@ func TestUploadsInOneSessionDoNotStarveTheFirst(t *testing.T) {
 		})
 	}
 }
+
+// RT F63a. The window is closed for a consumer without credit. The session's other upload does not hold those bytes back.
+func TestWindowStaysClosedForAnotherConsumer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+		n.centre.Connect(t).Receiver("far").AcceptAll()
+		late := n.site.Connect(t).Receiver("near")
+		time.Sleep(5 * time.Second)
+		client := n.site.Connect(t)
+		client.Conn.Patience = time.Hour
+		far, near := client.Sender(Named, "far"), client.Sender(Named, "near")
+		far.AwaitCredit()
+		near.AwaitCredit()
+		first, second := far.Prepare(Text(LargeBody(1_000_000))), near.Prepare(Text(LargeBody(20_000_000)))
+		first.SendUpTo(500_000)
+		go n.pace(second, 10_000_000, 0)
+		time.Sleep(30 * time.Second)
+		if used := memoryUsed(n.site.Agent(t)); !Matches(used, AtMost(smallMemory*5/8)) {
+			t.Errorf("the router uses %v bytes", used)
+		}
+		late.AcceptAll()
+		first.Finish()
+		awaitUploads([]*Delivery{first, second})
+	})
+}
