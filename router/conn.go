@@ -111,7 +111,7 @@ type remotePeer struct {
 	product           external.Product
 	limitedTargets    bool // policy forbids the peer to send to some address
 	isProton          bool // the peer's library is Qpid Proton C
-	awaitsLastFrame   bool // the peer must get no outcome for a message that is still arriving (RT F57)
+	readsOneOutcome   bool // the peer must get no outcome for a message that is still arriving (RT F57)
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
@@ -345,7 +345,7 @@ func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		peer.product = external.ProductOf(peer.properties)
 	}
 	peer.isProton = peer.traits.IsProton(o)
-	peer.awaitsLastFrame = c.opts.Role == RoleNormal && clientrule.ReadsOneDisposition(o)
+	peer.readsOneOutcome = c.opts.Role == RoleNormal && clientrule.ReadsOneDisposition(o)
 	if c.opts.Role.OfRouters() {
 		peer.dispatch = peer.isDispatch()
 		for _, p := range peer.properties {

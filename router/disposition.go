@@ -368,6 +368,10 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	for id := r.first; ; id++ {
 		d := s.in.Get(id)
 		report := d != nil && !d.concluded
+		if report && !r.settled && d.arriving && lc.remote.Load().readsOneOutcome {
+			d.deferOutcome(r.state)
+			report = false
+		}
 		if report && !r.settled {
 			d.concluded = lc.boundary.Concludes(r.state)
 		}
@@ -381,7 +385,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if d.arriving {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
-				if report && !isSizeRefusal(r.state) && !lc.remote.Load().awaitsLastFrame {
+				if report && !isSizeRefusal(r.state) && !lc.remote.Load().readsOneOutcome {
 					d.concluded = lc.boundary.Concludes(r.state)
 					lc.disposeReceived(s, id, id, false, lc.stateForSender(r.state, code), b) // report the outcome now, and settle after the last frame (RT F57)
 				}

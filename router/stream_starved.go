@@ -19,8 +19,8 @@ func (s *session) watchWindow() {
 	}
 }
 
-// reviewWindow ends the deadlocks of a session whose window is closed. If the memory is full, it leaves them to
-// reclaimMemory. pause is the previous polling interval.
+// reviewWindow ends the deadlocks of a session whose window is closed. Above 11/16 of messageMemory, it leaves
+// them to reclaimMemory. pause is the previous polling interval.
 func (co *core) reviewWindow(s *session, pause time.Duration) {
 	lc := s.conn.lock()
 	isClosed := s.streams.closed.Load() && !lc.dead && !s.s.Ended()

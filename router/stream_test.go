@@ -413,6 +413,40 @@ func TestStreamSettledEarlyByReceiver(t *testing.T) {
 	}
 }
 
+// go-amqp reads only the first disposition of a message, and only after its last frame (RT F57).
+func TestStreamOutcomeWaitsForTheLastFrameOfGoAMQP(t *testing.T) {
+	const rejected = `rejected app:bad "no good"`
+	type disposition struct {
+		state   amqp.Raw
+		settled bool
+	}
+	for name, c := range map[string]struct {
+		early []disposition
+		want  string
+	}{
+		"settled":                 {[]disposition{{stateRejected, true}}, rejected + " settled"},
+		"unsettled":               {[]disposition{{stateRejected, false}}, rejected},
+		"settled later":           {[]disposition{{stateRejected, false}, {stateRejected, true}}, rejected + " settled"},
+		"settled without a state": {[]disposition{{stateRejected, false}, {nil, true}}, rejected + " settled"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g, s, r := streamRig(t, 10)
+			s.in().conn.remote.Load().readsOneOutcome = true
+			m := bigMessage(400000)
+			x := s.start(&amqp.OutDelivery{})
+			x.more(m[:200000])
+			g.run()
+			for _, d := range c.early {
+				r.sendDisposition(0, 0, d.state, d.settled)
+			}
+			wantDispositions(t, []*sent{x.sent})
+			x.last(m[200000:])
+			g.run()
+			wantDispositions(t, []*sent{x.sent}, c.want)
+		})
+	}
+}
+
 // A delivery that its sender settles while it is arriving, in a later frame or by disposition, is settled when it is complete (RT
 // F67).
 func TestStreamSettledLate(t *testing.T) {
