@@ -111,7 +111,7 @@ type remotePeer struct {
 	product           external.Product
 	limitedTargets    bool // policy forbids the peer to send to some address
 	isProton          bool // the peer's library is Qpid Proton C
-	readsOneOutcome   bool // the peer must get no outcome for a message that is still arriving (RT F57)
+	readsOneOutcome   bool // the peer ignores every disposition of a message but the first; see clientrule.ReadsOneDisposition
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)

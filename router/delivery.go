@@ -43,25 +43,11 @@ type deferredSettlement struct {
 
 // deferSettlement records that the sender or a receiver has settled a delivery that is arriving.
 func (d *delivery) deferSettlement(by amqp.Role, state amqp.Raw) {
-	was := d.in.deferred[d]
-	if state == nil && by == amqp.RoleReceiver {
-		state = was.state
-	}
-	d.setDeferred(deferredSettlement{was.receiverSettled || by == amqp.RoleReceiver, was.senderSettled || by == amqp.RoleSender, state})
-}
-
-// deferOutcome records a receiver's unsettled outcome, which the sender is to get after the last frame.
-func (d *delivery) deferOutcome(state amqp.Raw) {
-	was := d.in.deferred[d]
-	was.state = state
-	d.setDeferred(was)
-}
-
-func (d *delivery) setDeferred(s deferredSettlement) {
 	if d.in.deferred == nil {
 		d.in.deferred = map[*delivery]deferredSettlement{}
 	}
-	d.in.deferred[d] = s
+	was := d.in.deferred[d]
+	d.in.deferred[d] = deferredSettlement{was.receiverSettled || by == amqp.RoleReceiver, was.senderSettled || by == amqp.RoleSender, state}
 }
 
 // takeDeferred returns and forgets a settlement that occurred while the delivery was still

@@ -368,8 +368,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	for id := r.first; ; id++ {
 		d := s.in.Get(id)
 		report := d != nil && !d.concluded
-		if report && !r.settled && d.arriving && lc.remote.Load().readsOneOutcome {
-			d.deferOutcome(r.state)
+		if report && d.arriving && lc.remote.Load().readsOneOutcome { // the peer gets the outcome with the settlement (RT F57)
 			report = false
 		}
 		if report && !r.settled {
@@ -385,7 +384,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if d.arriving {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
-				if report && !isSizeRefusal(r.state) && !lc.remote.Load().readsOneOutcome {
+				if report && !isSizeRefusal(r.state) {
 					d.concluded = lc.boundary.Concludes(r.state)
 					lc.disposeReceived(s, id, id, false, lc.stateForSender(r.state, code), b) // report the outcome now, and settle after the last frame (RT F57)
 				}

@@ -445,8 +445,8 @@ func (cr *connReader) applyDeferredSettlement(p *partialDelivery) {
 			cr.b.forwardSenderDisposition(d, was.state, true)
 		}
 		cr.b.scheduleFlush(cr.Conn)
-	case was.receiverSettled, was.state != nil && !was.senderSettled:
-		cr.b.addInDisposition(d, was.state, was.receiverSettled, false)
+	case was.receiverSettled:
+		cr.b.addInDisposition(d, was.state, true, false)
 	}
 }
 

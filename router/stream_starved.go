@@ -2,6 +2,7 @@ package router
 
 import (
 	"time"
+	"weak"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/timing"
@@ -42,7 +43,12 @@ func (co *core) reviewWindow(s *session, pause time.Duration) {
 		}
 	}
 	pause = timing.Backoff{First: 50 * time.Millisecond, Max: time.Second}.Next(pause)
-	co.after(pause, func() { co.reviewWindow(s, pause) })
+	ref := weak.Make(s) // the timer must not keep a closed connection in memory
+	co.after(pause, func() {
+		if s := ref.Value(); s != nil {
+			co.reviewWindow(s, pause)
+		}
+	})
 }
 
 // arrivingCopies returns the copies of the session's streamed messages that lack their last frame. The session's

@@ -425,7 +425,6 @@ func TestStreamOutcomeWaitsForTheLastFrameOfGoAMQP(t *testing.T) {
 		want  string
 	}{
 		"settled":                 {[]disposition{{stateRejected, true}}, rejected + " settled"},
-		"unsettled":               {[]disposition{{stateRejected, false}}, rejected},
 		"settled later":           {[]disposition{{stateRejected, false}, {stateRejected, true}}, rejected + " settled"},
 		"settled without a state": {[]disposition{{stateRejected, false}, {nil, true}}, rejected + " settled"},
 	} {
