@@ -97,32 +97,32 @@ type Conn struct {
 // remotePeer holds the contents of the peer's open frame and the policy that applies to the peer.
 // It is immutable.
 type remotePeer struct {
-	container         string
-	properties        amqp.Map
-	vhost             string
-	policyVhost       string   // vhost if a policy admitted the peer, otherwise ""; the peer cannot forge it
-	rights            *Rights  // the peer's permissions; nil = unrestricted
-	denials           *Denials // counts the refusals by policy; set together with rights
-	maxSessions       uint32   // limit from policy; 0 = the listener's limit
-	tenant            address.Space
-	cost              uint32 // the larger of the two ends' costs (RT E3)
-	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
-	traits            clientrule.Traits
-	product           external.Product
-	limitedTargets    bool // policy forbids the peer to send to some address
-	isProton          bool // the peer's library is Qpid Proton C
-	readsOneOutcome   bool // the peer ignores every disposition of a message but the first; see clientrule.ReadsOneDisposition
-	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
-	trust             gate.Trust
-	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
-	selective         bool   // the peer router has offered capSites
-	privateLinks      bool   // the peer router relays per-client links to external brokers (QUEUE 12.2)
-	compresses        bool   // both ends have agreed on compression (RT F90b)
-	dispatch          bool   // the peer is a Qpid Dispatch router
-	tracksPresettled  bool   // the peer is a router that settles tracked presettled messages (RT F93a)
-	takesIDClaims     bool   // the peer is a router that accepts claims for client ids (QUEUE 10.3)
-	wrongListener     string // describes how the roles of the connector and the listener differ; "" if they do not
-	instance          string // distinguishes the connections that claim one client id; "" = no claim
+	container           string
+	properties          amqp.Map
+	vhost               string
+	policyVhost         string   // vhost if a policy admitted the peer, otherwise ""; the peer cannot forge it
+	rights              *Rights  // the peer's permissions; nil = unrestricted
+	denials             *Denials // counts the refusals by policy; set together with rights
+	maxSessions         uint32   // limit from policy; 0 = the listener's limit
+	tenant              address.Space
+	cost                uint32 // the larger of the two ends' costs (RT E3)
+	expectsDelays       bool   // the router has offered delayed delivery at the peer's request
+	traits              clientrule.Traits
+	product             external.Product
+	limitedTargets      bool // policy forbids the peer to send to some address
+	isProton            bool // the peer's library is Qpid Proton C
+	readsOneDisposition bool // the peer ignores every disposition of a message but the first; see clientrule.ReadsOneDisposition
+	offersStreamLinks   bool // the peer offers streaming links (IR 1.4)
+	trust               gate.Trust
+	lists               bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
+	selective           bool   // the peer router has offered capSites
+	privateLinks        bool   // the peer router relays per-client links to external brokers (QUEUE 12.2)
+	compresses          bool   // both ends have agreed on compression (RT F90b)
+	dispatch            bool   // the peer is a Qpid Dispatch router
+	tracksPresettled    bool   // the peer is a router that settles tracked presettled messages (RT F93a)
+	takesIDClaims       bool   // the peer is a router that accepts claims for client ids (QUEUE 10.3)
+	wrongListener       string // describes how the roles of the connector and the listener differ; "" if they do not
+	instance            string // distinguishes the connections that claim one client id; "" = no claim
 }
 
 // peerBeforeOpen is the value of Conn.remote until the peer's open is accepted.
@@ -345,7 +345,7 @@ func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		peer.product = external.ProductOf(peer.properties)
 	}
 	peer.isProton = peer.traits.IsProton(o)
-	peer.readsOneOutcome = c.opts.Role == RoleNormal && clientrule.ReadsOneDisposition(o)
+	peer.readsOneDisposition = c.opts.Role == RoleNormal && clientrule.ReadsOneDisposition(o)
 	if c.opts.Role.OfRouters() {
 		peer.dispatch = peer.isDispatch()
 		for _, p := range peer.properties {

@@ -368,7 +368,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	for id := r.first; ; id++ {
 		d := s.in.Get(id)
 		report := d != nil && !d.concluded
-		if report && d.arriving && lc.remote.Load().readsOneOutcome { // the peer gets the outcome with the settlement (RT F57)
+		if report && d.arriving && lc.remote.Load().readsOneDisposition { // the peer gets the outcome with the settlement (RT F57)
 			report = false
 		}
 		if report && !r.settled {

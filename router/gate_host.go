@@ -188,7 +188,7 @@ func (cr *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
 	lc := cr.lock()
 	id := amqp.Serial(t.DeliveryID.V)
 	d := in.sess.in.Get(id)
-	decided := in.amqp.LocalDetached() || in.deferred[d].receiverSettled // the sender already has an outcome
+	decided := in.amqp.LocalDetached() || in.deferred[d].receiverSettled // the message already has an outcome
 	frameHandler{cr.Conn}.closeIn(in)
 	if !gone {
 		in.counts.Deliveries++

@@ -415,22 +415,21 @@ func TestStreamSettledEarlyByReceiver(t *testing.T) {
 
 // go-amqp reads only the first disposition of a message, and only after its last frame (RT F57).
 func TestStreamOutcomeWaitsForTheLastFrameOfGoAMQP(t *testing.T) {
-	const rejected = `rejected app:bad "no good"`
 	type disposition struct {
 		state   amqp.Raw
 		settled bool
 	}
 	for name, c := range map[string]struct {
-		early []disposition
-		want  string
+		early, late []disposition // what the receiver sends before and after the last frame
 	}{
-		"settled":                 {[]disposition{{stateRejected, true}}, rejected + " settled"},
-		"settled later":           {[]disposition{{stateRejected, false}, {stateRejected, true}}, rejected + " settled"},
-		"settled without a state": {[]disposition{{stateRejected, false}, {nil, true}}, rejected + " settled"},
+		"settled":                      {[]disposition{{stateRejected, true}}, nil},
+		"settled later":                {[]disposition{{stateRejected, false}, {stateRejected, true}}, nil},
+		"settled without a state":      {[]disposition{{stateRejected, false}, {nil, true}}, nil},
+		"settled after the last frame": {[]disposition{{stateRejected, false}}, []disposition{{nil, true}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g, s, r := streamRig(t, 10)
-			s.in().conn.remote.Load().readsOneOutcome = true
+			s.in().conn.remote.Load().readsOneDisposition = true
 			m := bigMessage(400000)
 			x := s.start(&amqp.OutDelivery{})
 			x.more(m[:200000])
@@ -441,7 +440,10 @@ func TestStreamOutcomeWaitsForTheLastFrameOfGoAMQP(t *testing.T) {
 			wantDispositions(t, []*sent{x.sent})
 			x.last(m[200000:])
 			g.run()
-			wantDispositions(t, []*sent{x.sent}, c.want)
+			for _, d := range c.late {
+				r.sendDisposition(0, 0, d.state, d.settled)
+			}
+			wantDispositions(t, []*sent{x.sent}, `rejected app:bad "no good" settled`)
 		})
 	}
 }
