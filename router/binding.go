@@ -262,6 +262,7 @@ func (qb *queueBinding) finishClose() {
 			bl.dropClaims("the client has left, and the broker has not returned")
 		}
 		qb.releaseAllOutcomes()
+		qb.core.queueBindings.leavers.remove(qb)
 	}
 	qb.releaseEntry()
 }

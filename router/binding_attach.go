@@ -54,7 +54,7 @@ func (qb *queueBinding) nameInAttach(bl *brokerLink, a *amqp.Attach) {
 	named.Generation = qb.generation
 	named.Claims, named.Leaving, named.Moved, named.Lapsed = bl.announced, qb.isClosed(), qb.moved, qb.lapsed && !qb.hadSeveral
 	if bl.feedsClient && !qb.isClosed() {
-		named.Follows = qb.core.queueBindings.closingAt(bl.address())
+		named.Follows = qb.core.queueBindings.leavers[qb.name]
 	}
 	a.Properties, a.DesiredCapabilities = named.AddTo(a.Properties), queuelink.ResumeCapabilities
 }

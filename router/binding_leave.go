@@ -114,7 +114,29 @@ func (qb *queueBinding) startLeaving() bool {
 			bl.retire()
 		}
 	}
-	return !qb.core.stopping.Load() && (creatorLost || (!qb.isSender() && len(qb.lost)+len(qb.unconfirmed) > 0))
+	mayHoldMessages := !qb.isSender() && len(qb.lost)+len(qb.unconfirmed) > 0
+	if mayHoldMessages {
+		qb.core.queueBindings.leavers.add(qb)
+	}
+	return !qb.core.stopping.Load() && (creatorLost || mayHoldMessages)
+}
+
+// leavingConsumers has, for each queue or topic, the binding ids of the latest consumers whose client
+// has left and whose messages a broker may still reserve. A new consumer names them in its attach, so
+// that it does not overtake the messages that they return (QUEUE 9.2). The core owns the lists.
+type leavingConsumers map[string][]string
+
+func (all leavingConsumers) add(qb *queueBinding) {
+	ids := append(all[qb.name], qb.id)
+	all[qb.name] = ids[max(0, len(ids)-queuelink.MaxFollowed):]
+}
+
+func (all leavingConsumers) remove(qb *queueBinding) {
+	if ids := slices.DeleteFunc(all[qb.name], func(id string) bool { return id == qb.id }); len(ids) > 0 {
+		all[qb.name] = ids
+	} else {
+		delete(all, qb.name)
+	}
 }
 
 // A closingLink waits for the reply to the clean detach of a consumer's broker link. The reply
@@ -157,8 +179,6 @@ func (bl *brokerLink) awaitConfirmation() bool {
 		}
 		qb.unconfirmed = append(qb.unconfirmed, k)
 		k.holdAnswers()
-		closing := append(qb.core.queueBindings.closing[bl.address()], k)
-		qb.core.queueBindings.closing[bl.address()] = closing[max(0, len(closing)-queuelink.MaxFollowed):]
 	}
 	k.call = brokerCall{confirmed: func() { k.finish(nil) }, failed: k.finish}
 	k.call.awaitDetach(bl.link)
@@ -182,17 +202,7 @@ func (k *closingLink) end(err *amqp.Error) {
 		return
 	}
 	k.releaseAnswers()
-	isThis := func(other *closingLink) bool { return other == k }
-	closing, at := qb.core.queueBindings.closing, bl.address()
-	if list := closing[at]; len(list) > 0 && list[0] == k { // a broker answers in order, and a hundred thousand may wait
-		list[0], closing[at] = nil, list[1:]
-	} else {
-		closing[at] = slices.DeleteFunc(list, isThis)
-	}
-	if len(closing[at]) == 0 {
-		delete(closing, at)
-	}
-	qb.unconfirmed = slices.DeleteFunc(qb.unconfirmed, isThis)
+	qb.unconfirmed = slices.DeleteFunc(qb.unconfirmed, func(other *closingLink) bool { return other == k })
 	if err != nil {
 		qb.generation++ // the broker may still have the link
 		qb.lost = append(qb.lost, bl)

@@ -54,10 +54,6 @@ type brokerLink struct {
 	farewell     *amqp.Error     // the error for the detach; nil = the client has ended the link, or the queue has moved
 }
 
-func (bl *brokerLink) address() queuelink.Address {
-	return queuelink.Address{Host: bl.queueHost, Queue: bl.queue}
-}
-
 // brokerLinkPrefix starts the names of the links that the router attaches towards a broker, for a
 // client or for a request of its own.
 const brokerLinkPrefix = "qdqueue."

@@ -207,7 +207,7 @@ func (x *brokerRequest) send() {
 	to, _ := x.core.routeAndCost(x.queueHost, x.topic)
 	if x.binding != "" {
 		named := x.core.nameBinding(x.binding)
-		named.Follows = x.core.queueBindings.closingAt(queuelink.Address{Host: x.queueHost, Queue: x.topic})
+		named.Follows = x.core.queueBindings.leavers[x.topic]
 		x.attach.Properties = named.AddTo(x.attach.Properties)
 	}
 	x.call = brokerCall{

@@ -15,9 +15,9 @@ import (
 type bindingTable struct {
 	core        *core
 	byName      map[string]map[*queueBinding]struct{}
-	graces      map[*brokerLink]*Timer               // the timers that keep a lost consumer's relayed link open for it to resume
-	created     map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
-	closing     map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
+	graces      map[*brokerLink]*Timer   // the timers that keep a lost consumer's relayed link open for it to resume
+	created     map[string]*queueBinding // the temporary nodes that links at this router keep in existence
+	leavers     leavingConsumers
 	lines       senderLines
 	nextDropLog int64 // the earliest time for the next warning of dropped messages, on the router's clock
 	creators    creatorWait
@@ -26,7 +26,7 @@ type bindingTable struct {
 
 func newBindingTable(co *core) bindingTable {
 	return bindingTable{core: co, lines: senderLines{}, byName: map[string]map[*queueBinding]struct{}{}, graces: map[*brokerLink]*Timer{},
-		created: map[string]*queueBinding{}, closing: map[queuelink.Address][]*closingLink{}}
+		created: map[string]*queueBinding{}, leavers: leavingConsumers{}}
 }
 
 // reconcileNames updates the given bindings, and those of each name, to match the brokers that now
@@ -92,15 +92,6 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 		qb.reconcile()
 	}
 	return count
-}
-
-// closingAt returns the binding ids of the consumers that are still detaching from a queue or
-// topic. A new consumer names them, so that it does not overtake the messages that they return.
-func (t *bindingTable) closingAt(at queuelink.Address) (ids []string) {
-	for _, k := range t.closing[at] {
-		ids = append(ids, k.x.binding.id)
-	}
-	return ids
 }
 
 // noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may

@@ -184,6 +184,34 @@ func TestReplacementOfAConsumerOnASilentPathContinuesInOrder(t *testing.T) {
 	})
 }
 
+// The consumer ends at each step of its claims. The relay then keeps the consumer's link, which has the messages, until the leaving link arrives.
+func TestReplacementOfAClaimingConsumerContinuesInOrder(t *testing.T) {
+	t.Parallel()
+	ends := map[string]func(*Conn){"closed": (*Conn).Close, "cut": (*Conn).Cut}
+	for name, end := range ends {
+		for step := range 8 {
+			Simulated(t, fmt.Sprint(name, "-", step), func(t *Simulation) {
+				awaitClaims := t.WatchFor("/claims/")
+				host := Interior(t, "A", StoreSection(t), QueueSection("q"))
+				relay := Interior(t, "P").Join(host)
+				access := Interior(t, "X").Join(relay)
+				Start(host, relay, access)
+				access.AwaitOnline(host)
+				r, _ := holdThree(t, access)
+				host.Publish("q", "3")
+
+				t.Network.Reset(simnet.Between(host.ID, relay.ID))
+				awaitClaims()
+				time.Sleep(time.Duration(step)*time.Millisecond + 100*time.Microsecond)
+				end(r.Conn)
+				replacement := access.Connect(t).Receiver("q")
+				replacement.Grant(10)
+				replacement.Expect(Numbers(0, 4)...)
+			})
+		}
+	}
+}
+
 // The queue no longer waits for the closed consumer, and its replacement asks for messages while the claims are answered.
 func TestLateLeavingLinkKeepsTheOrder(t *testing.T) {
 	t.Parallel()
