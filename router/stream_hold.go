@@ -1,6 +1,8 @@
 package router
 
 import (
+	"time"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/slowconsumer"
@@ -80,7 +82,6 @@ func (lc *lockedConn) mayHold(s *stream, n int) bool {
 // backpressure.
 func (lc *lockedConn) reviewHold(o *outTransfer, b *batch) {
 	s := o.stream
-	s.stalled = false
 	if !o.last && lc.mayHold(s, o.size()) {
 		return
 	}
@@ -109,7 +110,8 @@ func (it *queuedDelivery) isArriving() bool {
 //
 // A client's next message on a link starts only after its stream has ended, so passing that stream
 // reorders no sender. Between routers, the next message takes another link and may arrive first.
-// Such a stream is therefore passed only once it has stalled.
+// Such a stream is therefore passed only once it has stalled: it was free to continue for as long as
+// a network may pause, and nothing of it has arrived.
 func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 	for i := range out.queue.n {
 		it := out.queue.at(i)
@@ -123,32 +125,33 @@ func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 			return false
 		}
 		s := it.stream
+		if s.counted > 0 || s.awaitedSince == 0 {
+			s.awaitedSince = b.now
+		}
 		s.endBackpressure(b)
-		if s.from.conn.opts.Role.OfRouters() && !s.stalled {
-			lc.watchHeld(s)
+		quiet := time.Duration(b.now - max(s.awaitedSince, s.movedAt))
+		if s.from.conn.opts.Role.OfRouters() && quiet < slowconsumer.NetworkPause {
+			lc.watchHeld(s, slowconsumer.NetworkPause-quiet)
 			return false
 		}
 	}
 	return true
 }
 
-// watchHeld marks a stream as stalled unless more of it arrives within the time for which a network
-// may pause.
-func (lc *lockedConn) watchHeld(s *stream) {
+// watchHeld calls passHeld again after wait, when the stream has stalled unless more of it arrives.
+func (lc *lockedConn) watchHeld(s *stream, wait time.Duration) {
 	if s.watched {
 		return
 	}
 	s.watched = true
-	size := s.size
 	review := func(lc *lockedConn, b *batch) {
 		s.watched = false
-		s.stalled = s.size == size
 		if s.hold == heldForConsumer && !s.out.closed {
 			lc.sendQueued(s.out, b)
 		}
 	}
 	lc.r.postCall(func(co *core) {
-		co.after(slowconsumer.NetworkPause, func() { co.withConnLocked(s.out.conn, review) })
+		co.after(wait, func() { co.withConnLocked(s.out.conn, review) })
 	})
 }
 

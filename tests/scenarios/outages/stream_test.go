@@ -153,6 +153,45 @@ func TestHeldMessagesKeepTheirOrder(t *testing.T) {
 	}
 }
 
+// A complete message passes a held one from another router after 3 s in which that message could have continued, and has not.
+func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
+	t.Parallel()
+	const pause = 3 * time.Second
+	for name, c := range map[string]struct {
+		lastPartAt, creditAt time.Duration
+	}{
+		"stalls at once":        {},
+		"continues briefly":     {lastPartAt: 200 * time.Millisecond},
+		"continues late":        {lastPartAt: 2900 * time.Millisecond},
+		"waits for credit":      {lastPartAt: time.Second, creditAt: 2 * time.Second},
+		"waits long for credit": {creditAt: 10 * time.Second},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			near, far := Interior(t, "A"), Interior(t, "B")
+			Start(near, far.Join(near))
+			in, out, other := far.Connect(t).Receiver("x"), near.Connect(t).Sender(Named, "x"), far.Connect(t).Sender(Named, "x")
+			in.Grant(1)
+			out.Send(Text("first"))
+			Accept(in.Expect("first")...)
+
+			began := time.Now()
+			time.AfterFunc(c.creditAt, func() { in.Grant(10) })
+			large := out.Prepare(Text(LargeBody(400_000)))
+			large.SendUpTo(160_000)
+			time.Sleep(100 * time.Millisecond)
+			other.Send(Text("complete"))
+			if c.lastPartAt > 0 {
+				time.Sleep(c.lastPartAt - time.Since(began))
+				large.SendUpTo(300_000)
+			}
+			in.Expect("complete")
+			if took, want := time.Since(began), max(c.lastPartAt, c.creditAt)+pause; took < want || took > want+100*time.Millisecond {
+				t.Errorf("the complete message has arrived after %v, want %v", took, want)
+			}
+		})
+	}
+}
+
 // The first router sends its annotations in a frame of their own, whose size depends on the router's id.
 func TestStartOfAStreamCrossesRouters(t *testing.T) {
 	t.Parallel()
