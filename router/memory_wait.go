@@ -195,11 +195,8 @@ func (cr *connReader) arrivingStreams() (streams []*stream) {
 	lc := cr.lock()
 	defer lc.unlock()
 	lc.eng.Sessions(func(s *amqp.Session) {
-		if sess, ok := s.Owner.(*session); ok {
-			sess.partials.All(func(_ amqp.Serial, p *partialDelivery) bool {
-				streams = append(streams, p.copies...)
-				return true
-			})
+		if sess, ok := s.Owner.(*session); ok && sess.partials.Len() > 0 {
+			streams = append(streams, sess.arrivingCopies()...)
 		}
 	})
 	return streams

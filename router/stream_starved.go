@@ -2,7 +2,6 @@ package router
 
 import (
 	"time"
-	"weak"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/timing"
@@ -16,39 +15,39 @@ import (
 func (s *session) watchWindow() {
 	if s.inLinks.Load() > 1 && !s.streams.watched {
 		s.streams.watched = true
-		s.conn.r.postCall(func(co *core) { co.reviewWindow(s, 0) })
+		s.pollWindow(timing.Backoff{First: 50 * time.Millisecond, Max: time.Second}, (*core).reviewWindow)
 	}
 }
 
-// reviewWindow ends the deadlocks of a session whose window is closed. Above 11/16 of messageMemory, it leaves
-// them to reclaimMemory. pause is the previous polling interval.
-func (co *core) reviewWindow(s *session, pause time.Duration) {
+// reviewWindow ends the deadlocks of a session, and reports whether its window is still closed. Above 11/16 of
+// messageMemory, it leaves the deadlocks to reclaimMemory.
+func (co *core) reviewWindow(s *session) (isClosed bool) {
 	lc := s.conn.lock()
-	isClosed := s.streams.closed.Load() && !lc.dead && !s.s.Ended()
+	isClosed = s.streams.closed.Load() && !lc.dead && !s.s.Ended()
 	s.streams.watched = isClosed
-	arriving := s.arrivingCopies()
-	lc.unlock()
-	if !isClosed {
-		return
-	}
-	if co.budget.Full() {
+	var arriving []*stream
+	switch {
+	case !isClosed:
+	case co.budget.Full():
 		co.requestMemoryCheck()
-	} else {
-		for _, first := range arriving {
-			co.withConnLocked(first.out.conn, func(lc *lockedConn, b *batch) {
-				for _, later := range lc.streamsBehind(first, b.now) {
-					later.endBackpressure(b)
-				}
-			})
-		}
+	default:
+		arriving = s.arrivingCopies()
 	}
-	pause = timing.Backoff{First: 50 * time.Millisecond, Max: time.Second}.Next(pause)
-	ref := weak.Make(s) // the timer must not keep a closed connection in memory
-	co.after(pause, func() {
-		if s := ref.Value(); s != nil {
-			co.reviewWindow(s, pause)
-		}
-	})
+	lc.unlock()
+
+	byConn := map[*Conn][]*stream{}
+	for _, first := range arriving {
+		byConn[first.out.conn] = append(byConn[first.out.conn], first)
+	}
+	for c, streams := range byConn {
+		co.withConnLocked(c, func(lc *lockedConn, b *batch) {
+			blocked := lc.blockedStreamLinks(b.now)
+			for _, first := range streams {
+				first.exemptStreamsBehind(blocked, b)
+			}
+		})
+	}
+	return isClosed
 }
 
 // arrivingCopies returns the copies of the session's streamed messages that lack their last frame. The session's
@@ -64,27 +63,38 @@ func (s *session) arrivingCopies() (copies []*stream) {
 	return copies
 }
 
-// streamsBehind returns the streams of the same session that wait until more of first has arrived. The queues of
-// another router are unknown. So a stream counts as waiting there if it has the same address, and that router has
-// kept its window closed for longer than a network may pause.
-func (lc *lockedConn) streamsBehind(first *stream, now int64) (behind []*stream) {
-	if first.out.awaitedStream() != first {
+// blockedStreamLinks returns the streaming links whose window the next router has kept closed for longer than a
+// network may pause.
+func (lc *lockedConn) blockedStreamLinks(now int64) (blocked []*outLink) {
+	if !lc.opts.Role.OfRouters() {
 		return nil
 	}
-	addFrom := func(out *outLink) {
+	lc.forEachLink(func(l *link) {
+		if out := l.out; out != nil && l.linkType == linkStream && out.sess.s.OutWindow() == 0 && out.stall.blockedAt != 0 && now > lc.blockedSince(out) {
+			blocked = append(blocked, out)
+		}
+	})
+	return blocked
+}
+
+// exemptStreamsBehind ends the backpressure of the streams of the same session that wait until more of s has
+// arrived. The queues of another router are unknown. So a stream counts as waiting there if it has the same address,
+// and its link is in blocked. The connection of s.out must be locked.
+func (s *stream) exemptStreamsBehind(blocked []*outLink, b *batch) {
+	if s.out.awaitedStream() != s {
+		return
+	}
+	exemptOn := func(out *outLink) {
 		for it := range out.queue.all() {
-			if s := it.stream; s != nil && s != first && s.from.sess == first.from.sess && s.address == first.address {
-				behind = append(behind, s)
+			if later := it.stream; later != nil && later != s && later.from.sess == s.from.sess && later.address == s.address {
+				later.endBackpressure(b)
 			}
 		}
 	}
-	addFrom(first.out)
-	if first.address != nil {
-		lc.forEachLink(func(l *link) {
-			if out := l.out; out != nil && l.linkType == linkStream && out.sess.s.OutWindow() == 0 && out.stall.blockedAt != 0 && now > lc.blockedSince(out) {
-				addFrom(out)
-			}
-		})
+	exemptOn(s.out)
+	if s.address != nil {
+		for _, out := range blocked {
+			exemptOn(out)
+		}
 	}
-	return behind
 }

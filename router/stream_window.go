@@ -3,6 +3,7 @@ package router
 import (
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/timing"
@@ -100,23 +101,35 @@ func (cr *connReader) checkOutboxes(s *session) {
 		s.streams.keepsTooMuch = true
 		s.closeWindow()
 		cr.b.scheduleFlush(cr.Conn)
-		cr.r.postCall(func(co *core) { co.awaitOutboxes(s, 0) })
+		s.pollWindow(timing.Backoff{First: time.Millisecond, Max: 250 * time.Millisecond}, (*core).reviewOutboxes)
 	}
 }
 
-// awaitOutboxes reopens a session window that was closed because messages retained for queues used
-// too much memory, once there is memory again. It polls, because any other client may free the
-// memory. pause is the previous polling interval.
-func (co *core) awaitOutboxes(s *session, pause time.Duration) {
-	pause = timing.Backoff{First: time.Millisecond, Max: 250 * time.Millisecond}.Next(pause)
+// reviewOutboxes reopens a session window that was closed because messages retained for queues used
+// too much memory, if there is memory again. It reports whether they still use too much. It is
+// polled, because any other client may free the memory.
+func (co *core) reviewOutboxes(s *session) (keepsTooMuch bool) {
 	co.withConnLocked(s.conn, func(lc *lockedConn, _ *batch) {
-		s.streams.keepsTooMuch = !lc.dead && !s.s.Ended() && s.resume.outboxes.KeepsTooMuch(&co.budget)
-		if s.streams.keepsTooMuch {
-			co.after(pause, func() { co.awaitOutboxes(s, pause) })
-		} else if s.streams.backlog.Load() <= s.backlogLimit()/2 {
+		keepsTooMuch = !lc.dead && !s.s.Ended() && s.resume.outboxes.KeepsTooMuch(&co.budget)
+		s.streams.keepsTooMuch = keepsTooMuch
+		if !keepsTooMuch && s.streams.backlog.Load() <= s.backlogLimit()/2 {
 			s.reopenWindow()
 		}
 	})
+	return keepsTooMuch
+}
+
+// pollWindow makes the core call review for a session whose window is closed: at once, and after
+// each of the pauses, until review returns false.
+func (s *session) pollWindow(pauses timing.Backoff, review func(*core, *session) (again bool)) {
+	ref := weak.Make(s) // the timer must not keep a closed connection in memory
+	var poll func(*core, time.Duration)
+	poll = func(co *core, pause time.Duration) {
+		if s := ref.Value(); s != nil && review(co, s) {
+			co.after(pause, func() { poll(co, pauses.Next(pause)) })
+		}
+	}
+	s.conn.r.postCall(func(co *core) { poll(co, pauses.First) })
 }
 
 // reopenWindow opens the window if it is closed. The session's connection must be locked.
