@@ -332,6 +332,12 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	lc.flushSettleRun(&run, b.second)
 }
 
+// withholdsEarlyOutcome reports whether the sender of a message that is still arriving gets the state
+// in r only with the settlement, after the last frame (RT F57).
+func (lc *lockedConn) withholdsEarlyOutcome(r *inDisposition) bool {
+	return lc.remote.Load().readsOneDisposition || (r.settled && isSizeRefusal(r.state))
+}
+
 // applyInDisposition sends the state of deliveries r.first to r.last to their sender. If r settles
 // them, it unregisters them and returns or withholds their credit; a delivery that is still
 // arriving is settled only after its last frame. In a session with routed links, the disposition
@@ -367,10 +373,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	start, n := r.first, 0 // the range for the next disposition frame
 	for id := r.first; ; id++ {
 		d := s.in.Get(id)
-		report := d != nil && !d.concluded
-		if report && d.arriving && lc.remote.Load().readsOneDisposition { // the peer gets the outcome with the settlement (RT F57)
-			report = false
-		}
+		report := d != nil && !d.concluded && !(d.arriving && lc.withholdsEarlyOutcome(r))
 		if report && !r.settled {
 			d.concluded = lc.boundary.Concludes(r.state)
 		}
@@ -384,7 +387,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if d.arriving {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
-				if report && !isSizeRefusal(r.state) {
+				if report {
 					d.concluded = lc.boundary.Concludes(r.state)
 					lc.disposeReceived(s, id, id, false, lc.stateForSender(r.state, code), b) // report the outcome now, and settle after the last frame (RT F57)
 				}
