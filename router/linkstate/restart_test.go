@@ -96,6 +96,39 @@ func (n *network) injectFaults(rnd *rand.Rand) (end time.Time) {
 
 func upTo(rnd *rand.Rand, d time.Duration) time.Duration { return time.Duration(rnd.Int64N(int64(d))) }
 
+// A router that was cut off has missed the first RAs of a restarted router. It must not use the former process's addresses until the next
+// RA, because noticing the restart ends the links that clients have attached meanwhile (IR 2.11).
+func TestRestartDuringAPartitionIsNoticedSoon(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		for step := range 16 {
+			n := newNetwork()
+			far, hub, origin := n.add("far"), n.add("hub"), n.add("origin")
+			origin.old = old
+			for _, r := range n.routers {
+				r.start(0)
+			}
+			origin.attach("M0before", TreatBalanced)
+			uplink := n.link(far, hub, 1, ms)
+			n.link(hub, origin, 1, ms)
+			n.run(20 * time.Second)
+
+			n.cut(uplink, 0)
+			origin.local = map[string]Treatment{"M0after": TreatBalanced}
+			origin.restart(100 * ms)
+			n.run(5*time.Second + time.Duration(step)*250*ms)
+			n.join(uplink)
+			record := far.engine.byID[origin.id]
+			if !n.runUntil(n.now.Add(5*time.Second), func() bool { return record.route.Reachable() }) {
+				t.Fatalf("1.19 %t, step %d: the restarted router stays unreachable", old, step)
+			}
+			if !n.runUntil(n.now.Add(tickInterval+100*ms), func() bool { return record.instance == origin.instance }) {
+				t.Errorf("1.19 %t, step %d: the restart is not noticed within a tick", old, step)
+			}
+			n.settled(t, 10*time.Second)
+		}
+	}
+}
+
 // After its restart, a router without Process is asked for all its addresses a few times, however often they change (IR 2.13).
 func TestRestartCostsFewAbsoluteUpdates(t *testing.T) {
 	const size = 24

@@ -152,7 +152,8 @@ func (e *Engine) logPaths() {
 }
 
 // reportRoutes emits RoutesChanged if the radius or any routes differ from those last reported. It
-// resets the request backoff of a router whose outgoing link or cost has changed.
+// resets the request backoff of a router whose outgoing link or cost has changed. A distant router
+// that becomes reachable is asked for its link state, because it may have restarted unheard (IR 2.11).
 func (e *Engine) reportRoutes() {
 	var changed []Node
 	for _, n := range e.nodes {
@@ -172,6 +173,9 @@ func (e *Engine) reportRoutes() {
 		was := &n.route
 		if r.Out != was.Out || r.Cost != was.Cost { // a request may have been lost on the old route
 			n.lsr.wait, n.mar.wait = 0, 0
+		}
+		if was.Out == 0 && r.NextHop != "" {
+			n.needLSR = true
 		}
 		if r.Out != was.Out || r.Link != was.Link || r.NextHop != was.NextHop || r.Cost != was.Cost || r.Hops != was.Hops ||
 			r.Inbound != was.Inbound || !sameSet(r.Origins, was.Origins) {
