@@ -99,9 +99,9 @@ func (x *resumption) endFormerSubscriber(k *core, asker queuelink.Binding, n *no
 	}
 }
 
-// markAsLeaving records that the consumers in asker.Follows have closed their links, although their
-// detaches have not arrived. These links get no more messages, and do not keep their subscriptions
-// in use.
+// markAsLeaving records that the clients of the consumers in asker.Follows have left, although the
+// broker still has their links. These links get no more messages, and do not keep their
+// subscriptions in use.
 func (x *resumption) markAsLeaving(asker queuelink.Binding) {
 	for _, id := range asker.Follows {
 		if b := x.bindings[id]; b != nil && b.router == (routerProcess{asker.Router, asker.Process}) {

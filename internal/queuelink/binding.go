@@ -47,13 +47,13 @@ type Binding struct {
 	Moved      bool   // the temporary node that the link creates has been at another broker
 	Lapsed     bool   // the previous link could not be resumed, so a broker of an earlier release may have served the client
 
-	// Follows lists the binding ids of up to MaxFollowed consumers that have detached. The new link
-	// gets no messages while the broker still has their links, so that it cannot overtake the
+	// Follows lists the binding ids of up to MaxFollowed consumers whose clients have left. The new
+	// link gets no messages while the broker still has their links, so that it cannot overtake the
 	// messages that they return.
 	Follows []string
 }
 
-// MaxFollowed bounds [Binding.Follows], the detached consumers that a new link waits for.
+// MaxFollowed bounds [Binding.Follows], the departed consumers that a new link waits for.
 const MaxFollowed = 4
 
 const (
@@ -75,7 +75,7 @@ func WithoutBinding(properties amqp.Raw) amqp.Raw {
 	return withoutProperty(properties, propertyBinding)
 }
 
-// WithoutFollows returns the link properties with [Binding.Follows], the detached consumers to wait
+// WithoutFollows returns the link properties with [Binding.Follows], the departed consumers to wait
 // for, cleared, if they contain a binding.
 func WithoutFollows(properties amqp.Raw) amqp.Raw {
 	b, ok := ParseBinding(properties)
