@@ -333,7 +333,8 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 }
 
 // withholdsEarlyOutcome reports whether the sender of a message that is still arriving gets the state
-// in r only with the settlement, after the last frame (RT F57).
+// in r only with the settlement, after the last frame. That applies to go-amqp, which reads one
+// disposition of a message (RT F57), and to a broker's refusal of a message as too large.
 func (lc *lockedConn) withholdsEarlyOutcome(r *inDisposition) bool {
 	return lc.remote.Load().readsOneDisposition || (r.settled && isSizeRefusal(r.state))
 }

@@ -29,9 +29,6 @@ type stream struct {
 	marked  bool // the message has the annotation x-opt-qd.stream
 	hold    streamHold
 	watched bool // a timer checks whether the rest of the message has stalled; see watchHeld
-	// awaitedSince is when a consumer with credit began to wait for the rest of the held message, or last
-	// ended its backpressure; 0 = none has waited yet.
-	awaitedSince int64
 }
 
 // A chunk is buffered payload of a stream.

@@ -107,11 +107,6 @@ func (it *queuedDelivery) isArriving() bool {
 // It lets their senders continue, and moves the first delivery that may pass them to the head. It
 // reports whether the queue has only streams that may be passed, so that a drain need not wait for
 // them.
-//
-// A client's next message on a link starts only after its stream has ended, so passing that stream
-// reorders no sender. Between routers, the next message takes another link and may arrive first.
-// Such a stream is therefore passed only once it has stalled: it was free to continue for as long as
-// a network may pause, and nothing of it has arrived.
 func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 	for i := range out.queue.n {
 		it := out.queue.at(i)
@@ -125,20 +120,40 @@ func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 			return false
 		}
 		s := it.stream
-		if s.counted > 0 || s.awaitedSince == 0 {
-			s.awaitedSince = b.now
-		}
 		s.endBackpressure(b)
-		quiet := time.Duration(b.now - max(s.awaitedSince, s.movedAt))
-		if s.from.conn.opts.Role.OfRouters() && quiet < slowconsumer.NetworkPause {
-			lc.watchHeld(s, slowconsumer.NetworkPause-quiet)
+		if wait := s.untilPassable(b.now); wait > 0 {
+			lc.watchHeld(s, wait)
 			return false
 		}
 	}
 	return true
 }
 
-// watchHeld calls passHeld again after wait, when the stream has stalled unless more of it arrives.
+// untilPassable returns how long other messages must still wait behind a held stream, if no more of
+// it arrives (RT F66a).
+//
+// A client's next message on a link starts only after its stream has ended, so passing that stream
+// reorders no sender. Between routers, the next message takes another link and may arrive first.
+// Such a stream is therefore passed only after a silence that the network does not explain. The time
+// for which this router has closed the stream's session window is no silence.
+func (s *stream) untilPassable(now int64) time.Duration {
+	from := s.from.conn
+	if !from.opts.Role.OfRouters() {
+		return 0
+	}
+	pause := slowconsumer.NetworkPause
+	if s.multicast {
+		pause = multicastPause
+	}
+	silence := time.Duration(now - max(s.movedAt, s.from.sess.streams.openSince(now)))
+	return from.withRoundTrips(pause) - silence
+}
+
+// multicastPause is how long the slow consumers of a multicast at earlier routers may stop its stream
+// (RT F65). Within that time, the default idle timeout ends the stream of a dead sender.
+const multicastPause = 20 * time.Second
+
+// watchHeld checks a held stream again after wait, unless a check is already scheduled.
 func (lc *lockedConn) watchHeld(s *stream, wait time.Duration) {
 	if s.watched {
 		return

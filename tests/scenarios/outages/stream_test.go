@@ -153,21 +153,23 @@ func TestHeldMessagesKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// A complete message passes a held one from another router after 3 s in which that message could have continued, and has not.
+// A complete message passes a held one from another router once nothing of that has arrived for 3 s, or for 20 s if it is a multicast.
 func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
 	t.Parallel()
-	const pause = 3 * time.Second
 	for name, c := range map[string]struct {
-		lastPartAt, creditAt time.Duration
+		distribution               string
+		lastPartAt, creditAt, want time.Duration
 	}{
-		"stalls at once":        {},
-		"continues briefly":     {lastPartAt: 200 * time.Millisecond},
-		"continues late":        {lastPartAt: 2900 * time.Millisecond},
-		"waits for credit":      {lastPartAt: time.Second, creditAt: 2 * time.Second},
-		"waits long for credit": {creditAt: 10 * time.Second},
+		"stalls at once":        {"balanced", 0, 0, 3 * time.Second},
+		"continues briefly":     {"balanced", 200 * time.Millisecond, 0, 3200 * time.Millisecond},
+		"continues late":        {"balanced", 2900 * time.Millisecond, 0, 5900 * time.Millisecond},
+		"waits for credit":      {"balanced", time.Second, 2 * time.Second, 4 * time.Second},
+		"waits long for credit": {"balanced", 0, 10 * time.Second, 10 * time.Second},
+		"multicast":             {"multicast", time.Second, 0, 21 * time.Second},
 	} {
 		Simulated(t, name, func(t *Simulation) {
-			near, far := Interior(t, "A"), Interior(t, "B")
+			address := Section("address", Attributes{"prefix": "x", "distribution": c.distribution})
+			near, far := Interior(t, "A", address), Interior(t, "B", address)
 			Start(near, far.Join(near))
 			in, out, other := far.Connect(t).Receiver("x"), near.Connect(t).Sender(Named, "x"), far.Connect(t).Sender(Named, "x")
 			in.Grant(1)
@@ -185,8 +187,50 @@ func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
 				large.SendUpTo(300_000)
 			}
 			in.Expect("complete")
-			if took, want := time.Since(began), max(c.lastPartAt, c.creditAt)+pause; took < want || took > want+100*time.Millisecond {
-				t.Errorf("the complete message has arrived after %v, want %v", took, want)
+			if took := time.Since(began); took < c.want || took > c.want+100*time.Millisecond {
+				t.Errorf("the complete message has arrived after %v, want %v", took, c.want)
+			}
+		})
+	}
+}
+
+// Two consumers of a multicast lack credit, and their router stops the message. The sender's next message must not pass a third consumer's copy.
+func TestStoppedMulticastKeepsItsPlace(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		inTransit bool // the slow consumers are at the router before the third consumer's
+		pause     time.Duration
+	}{
+		"same router":         {false, 4 * time.Second},
+		"same router, longer": {false, 25 * time.Second},
+		"in transit":          {true, 4 * time.Second},
+		"in transit, longer":  {true, 18 * time.Second},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			multicast := Section("address", Attributes{"prefix": "x", "distribution": "multicast"})
+			first, transit, last := Interior(t, "A", multicast), Interior(t, "B", multicast), Interior(t, "C", multicast)
+			Start(first, transit.Join(first), last.Join(transit))
+			at := last
+			if c.inTransit {
+				at = transit
+			}
+			healthy, slow := last.Connect(t).Receiver("x"), []*Receiver{at.Connect(t).Receiver("x"), at.Connect(t).Receiver("x")}
+			healthy.Grant(10)
+			for _, in := range slow {
+				in.Grant(1)
+			}
+			time.Sleep(5 * time.Second)
+			out := first.Connect(t).Sender(Named, "x")
+			out.Send(Text("first"))
+			Accept(healthy.Expect("first")...)
+			for _, in := range slow {
+				Accept(in.Expect("first")...)
+				time.AfterFunc(c.pause, func() { in.Grant(10) })
+			}
+			out.Send(Text(LargeBody(6 << 20)))
+			out.Send(Text("next"))
+			if got := healthy.Receive(2); got[1].Body() != "next" {
+				t.Errorf("the second message has passed the first")
 			}
 		})
 	}
