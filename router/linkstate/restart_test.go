@@ -129,6 +129,29 @@ func TestRestartDuringAPartitionIsNoticedSoon(t *testing.T) {
 	}
 }
 
+// When a large partition heals, the routers of its two halves do not all ask each other (IR 2.11).
+func TestLargePartitionHealsWithFewRequests(t *testing.T) {
+	const size = 40
+	n := newNetwork()
+	for i := range size {
+		r := n.add(fmt.Sprint("r", i))
+		if i >= 2 {
+			n.link(r, n.routers[i%2], 1, ms)
+		}
+	}
+	trunk := n.link(n.routers[0], n.routers[1], 1, ms)
+	n.run(40 * time.Second)
+	n.cut(trunk, 0)
+	n.run(5 * time.Second)
+	clear(n.sent)
+	n.join(trunk)
+	n.run(10 * time.Second)
+	n.settled(t, 0)
+	if got, most := n.sent[OpcodeLSR], 10*size; got > most {
+		t.Errorf("LSRs have crossed %d links, want at most %d", got, most)
+	}
+}
+
 // After its restart, a router without Process is asked for all its addresses a few times, however often they change (IR 2.13).
 func TestRestartCostsFewAbsoluteUpdates(t *testing.T) {
 	const size = 24

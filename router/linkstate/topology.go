@@ -152,10 +152,10 @@ func (e *Engine) logPaths() {
 }
 
 // reportRoutes emits RoutesChanged if the radius or any routes differ from those last reported. It
-// resets the request backoff of a router whose outgoing link or cost has changed. A distant router
-// that becomes reachable is asked for its link state, because it may have restarted unheard (IR 2.11).
+// resets the request backoff of a router whose outgoing link or cost has changed.
 func (e *Engine) reportRoutes() {
 	var changed []Node
+	var regained []*node
 	for _, n := range e.nodes {
 		r := Node{ID: n.id, Index: n.index, Out: n.outLink(), Inbound: -1}
 		if n.link != nil {
@@ -175,7 +175,7 @@ func (e *Engine) reportRoutes() {
 			n.lsr.wait, n.mar.wait = 0, 0
 		}
 		if was.Out == 0 && r.NextHop != "" {
-			n.needLSR = true
+			regained = append(regained, n)
 		}
 		if r.Out != was.Out || r.Link != was.Link || r.NextHop != was.NextHop || r.Cost != was.Cost || r.Hops != was.Hops ||
 			r.Inbound != was.Inbound || !sameSet(r.Origins, was.Origins) {
@@ -183,9 +183,21 @@ func (e *Engine) reportRoutes() {
 			changed = append(changed, r)
 		}
 	}
+	checkForRestarts(regained)
 	if len(changed) > 0 || e.radius != e.reportedRadius {
 		e.reportedRadius = e.radius
 		e.emit(RoutesChanged{changed, e.radius})
+	}
+}
+
+// checkForRestarts requests the link state of distant routers that have become reachable. Such a
+// router may have restarted while its RAs could not arrive, and its answer shows that (IR 2.11). No
+// router is asked if many have returned, because all routers of a large network would ask each other.
+func checkForRestarts(regained []*node) {
+	if len(regained) <= fewAwaited {
+		for _, n := range regained {
+			n.needLSR = true
+		}
 	}
 }
 
