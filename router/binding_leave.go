@@ -122,8 +122,8 @@ func (qb *queueBinding) startLeaving() bool {
 }
 
 // leavingConsumers has, for each queue or topic, the binding ids of the latest consumers whose client
-// has left and whose messages a broker may still reserve. A new consumer names them in its attach, so
-// that it does not overtake the messages that they return (QUEUE 9.2). The core owns the lists.
+// has left, and for which a broker may still hold unsettled messages. A new consumer names them in its
+// attach, so that it does not overtake those messages (QUEUE 9.2). The core owns the lists.
 type leavingConsumers map[string][]string
 
 func (all leavingConsumers) add(qb *queueBinding) {

@@ -369,14 +369,14 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 		defer lc.eng.EndOvertake()
 	}
 	first := out.sess.s.NextOutgoingID()
-	onlyPassable := false
+	endsDrain := false
 	for out.queue.n > 0 {
 		if out.isRouted() && lc.mustDeferCommit(out, out.queue.at(0).command) {
 			out.publishCredit(out.amqp.Credit())
 			return
 		}
 		if out.queue.at(0).isHeldForConsumer() && out.amqp.Credit() > 0 {
-			onlyPassable = lc.passHeld(out, b)
+			endsDrain = lc.passHeld(out, b)
 		}
 		if !lc.sendHead(out, out.queue.at(0), b) {
 			break
@@ -397,7 +397,7 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 		lc.offerCredit(out, b)
 		complete = out.queueEnd.exhausted() && !out.pausesProducer()
 	}
-	nothingToSend := out.queue.n == 0 || onlyPassable || (credit == 0 && !out.queue.at(0).started)
+	nothingToSend := out.queue.n == 0 || endsDrain || (credit == 0 && !out.queue.at(0).started)
 	if out.amqp.Drain && !out.drainAnswered && nothingToSend {
 		if out.drainsHere() {
 			lc.answerDrainWhenQuiet(out, b.now)

@@ -29,6 +29,8 @@ type stream struct {
 	marked  bool // the message has the annotation x-opt-qd.stream
 	hold    streamHold
 	watched bool // a timer checks whether the rest of the message has stalled; see watchHeld
+	// unblockedAt is when passHeld last ended backpressure that this held copy was causing.
+	unblockedAt int64
 }
 
 // A chunk is buffered payload of a stream.

@@ -104,38 +104,49 @@ func (it *queuedDelivery) isArriving() bool {
 }
 
 // passHeld deals with the streams that wait for their last chunk at the head of a consumer's queue.
-// It lets their senders continue, and moves the first delivery that may pass them to the head. It
-// reports whether the queue has only streams that may be passed, so that a drain need not wait for
-// them.
-func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
+// It lets all their senders continue, because another consumer may have the same streams in another
+// order. If each of the streams may be passed, it moves the next delivery to the head.
+//
+// It reports whether a drain may be answered although the queue is not empty: the queue has only held
+// streams, or waits for a multicast, which other consumers can stop.
+func (lc *lockedConn) passHeld(out *outLink, b *batch) (endsDrain bool) {
+	mayPass := true
 	for i := range out.queue.n {
 		it := out.queue.at(i)
 		if it.gap {
 			continue
 		}
 		if !it.isHeldForConsumer() {
-			if !it.isArriving() {
+			if mayPass && !it.isArriving() {
 				out.queue.moveToHead(it)
 			}
-			return false
+			return endsDrain
 		}
 		s := it.stream
-		s.endBackpressure(b)
+		if s.counted > 0 {
+			s.unblockedAt = b.now
+			s.endBackpressure(b)
+		}
 		if wait := s.untilPassable(b.now); wait > 0 {
+			mayPass, endsDrain = false, endsDrain || s.multicast
 			lc.watchHeld(s, wait)
-			return false
 		}
 	}
 	return true
 }
 
+// multicastPause is how long a held multicast from another router must be silent before other
+// messages pass it. It is longer than for other streams, because a slow consumer at any router stops
+// a multicast (RT F65). The default idle timeout ends a dead sender's stream sooner.
+const multicastPause = 20 * time.Second
+
 // untilPassable returns how long other messages must still wait behind a held stream, if no more of
-// it arrives (RT F66a).
+// the stream arrives (RT F66a).
 //
 // A client's next message on a link starts only after its stream has ended, so passing that stream
 // reorders no sender. Between routers, the next message takes another link and may arrive first.
-// Such a stream is therefore passed only after a silence that the network does not explain. The time
-// for which this router has closed the stream's session window is no silence.
+// Such a stream is therefore passed only after it has been silent for a while. That wait must not
+// depend on the stream's session window, which the waiting messages can keep closed.
 func (s *stream) untilPassable(now int64) time.Duration {
 	from := s.from.conn
 	if !from.opts.Role.OfRouters() {
@@ -145,13 +156,8 @@ func (s *stream) untilPassable(now int64) time.Duration {
 	if s.multicast {
 		pause = multicastPause
 	}
-	silence := time.Duration(now - max(s.movedAt, s.from.sess.streams.openSince(now)))
-	return from.withRoundTrips(pause) - silence
+	return from.withRoundTrips(pause) - time.Duration(now-max(s.movedAt, s.unblockedAt))
 }
-
-// multicastPause is how long the slow consumers of a multicast at earlier routers may stop its stream
-// (RT F65). Within that time, the default idle timeout ends the stream of a dead sender.
-const multicastPause = 20 * time.Second
 
 // watchHeld checks a held stream again after wait, unless a check is already scheduled.
 func (lc *lockedConn) watchHeld(s *stream, wait time.Duration) {

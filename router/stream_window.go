@@ -14,23 +14,14 @@ import (
 type streamWindow struct {
 	// backlog is the number of bytes of this session's incoming streams that are buffered in
 	// outgoing links. Above backlogLimit the incoming window is closed; at half of that it reopens.
-	backlog    atomic.Int64
-	longest    atomic.Int64 // bytes received of the longest stream since the backlog was last empty
-	closed     atomic.Bool  // the window is closed; written with the connection locked, together with s.Hold
-	reopenedAt atomic.Int64 // when the window last reopened, on the router's clock; written before closed
+	backlog atomic.Int64
+	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
+	closed  atomic.Bool  // the window is closed; written with the connection locked, together with s.Hold
 
 	// keepsTooMuch is set while the window is closed because the messages that the router retains
 	// for the session's queues use too much memory. The connection's lock guards it.
 	keepsTooMuch bool
 	watched      bool // reviewWindow is due; the connection's lock guards it
-}
-
-// openSince returns the time since which the window has been open, or now if it is closed.
-func (w *streamWindow) openSince(now int64) int64 {
-	if w.closed.Load() {
-		return now
-	}
-	return w.reopenedAt.Load()
 }
 
 // noteStart resets the recorded length of the longest stream when a new stream begins and the
@@ -143,12 +134,11 @@ func (s *session) pollWindow(pauses timing.Backoff, review func(*core, *session)
 
 // reopenWindow opens the window if it is closed. The session's connection must be locked.
 func (s *session) reopenWindow() {
-	if s.streams.keepsTooMuch || !s.streams.closed.Load() {
+	if s.streams.keepsTooMuch {
 		return
 	}
-	s.streams.reopenedAt.Store(s.conn.r.now())
-	s.streams.closed.Store(false)
-	if !s.s.Ended() {
+	wasClosed := s.streams.closed.CompareAndSwap(true, false)
+	if wasClosed && !s.s.Ended() {
 		s.s.Hold = false
 		s.s.FlowDue()
 	}

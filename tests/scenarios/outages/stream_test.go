@@ -153,7 +153,8 @@ func TestHeldMessagesKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// A complete message passes a held one from another router once nothing of that has arrived for 3 s, or for 20 s if it is a multicast.
+// A complete message passes a held message from another router once that has been silent for 3 s, or for 20 s if it is a multicast.
+// The time starts again when the consumer grants the credit for which the held message has waited.
 func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -163,8 +164,8 @@ func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
 		"stalls at once":        {"balanced", 0, 0, 3 * time.Second},
 		"continues briefly":     {"balanced", 200 * time.Millisecond, 0, 3200 * time.Millisecond},
 		"continues late":        {"balanced", 2900 * time.Millisecond, 0, 5900 * time.Millisecond},
-		"waits for credit":      {"balanced", time.Second, 2 * time.Second, 4 * time.Second},
-		"waits long for credit": {"balanced", 0, 10 * time.Second, 10 * time.Second},
+		"waits for credit":      {"balanced", time.Second, 2 * time.Second, 5 * time.Second},
+		"waits long for credit": {"balanced", 0, 10 * time.Second, 13 * time.Second},
 		"multicast":             {"multicast", time.Second, 0, 21 * time.Second},
 	} {
 		Simulated(t, name, func(t *Simulation) {
@@ -202,7 +203,7 @@ func TestStoppedMulticastKeepsItsPlace(t *testing.T) {
 		pause     time.Duration
 	}{
 		"same router":         {false, 4 * time.Second},
-		"same router, longer": {false, 25 * time.Second},
+		"same router, longer": {false, 18 * time.Second},
 		"in transit":          {true, 4 * time.Second},
 		"in transit, longer":  {true, 18 * time.Second},
 	} {
@@ -234,6 +235,62 @@ func TestStoppedMulticastKeepsItsPlace(t *testing.T) {
 			}
 		})
 	}
+}
+
+// One consumer of a multicast polls, as Qpid JMS does without a prefetch. Two others lack credit, and so stop the message.
+func TestDrainDoesNotWaitForAHeldMessage(t *testing.T) {
+	t.Parallel()
+	for _, behind := range []int{0, 1} {
+		Simulated(t, fmt.Sprint(behind, " behind"), func(t *Simulation) {
+			near, far := startMulticastPair(t)
+			consumers := []*Receiver{far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x")}
+			for _, in := range consumers {
+				in.Grant(1)
+			}
+			out := near.Connect(t).Sender(Named, "x")
+			out.Send(Text("first"))
+			for _, in := range consumers {
+				Accept(in.Expect("first")...)
+			}
+			out.Send(Text(LargeBody(6 << 20)))
+			for range behind {
+				out.Send(Text("next"))
+			}
+			time.Sleep(time.Second)
+
+			polling := consumers[0]
+			polling.Conn.Do(func() { polling.WriteFlow(1, true) })
+			if !polling.Within(time.Second, func() bool { return polling.Credit() == 0 }) {
+				t.Errorf("the drain has no answer")
+			}
+			polling.ExpectOnly()
+		})
+	}
+}
+
+// Two consumers have their copies of a multicast behind a stalled message. That must not stop the multicast for a third consumer.
+func TestHeldMessageDoesNotStopTheNextOne(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		near, far := startMulticastPair(t)
+		far.Connect(t).Receiver("x").Grant(10)
+		far.Connect(t).Receiver("x").Grant(10)
+		near.Connect(t).Sender(Named, "x").Prepare(Text(LargeBody(200_000))).SendUpTo(160_000)
+		time.Sleep(time.Second)
+		third := far.Connect(t).Receiver("x")
+		third.Grant(10)
+		near.Connect(t).Sender(Named, "x").Send(Text(LargeBody(6 << 20)))
+		if !third.Within(2*time.Second, func() bool { return len(third.Inbox) > 0 }) {
+			t.Errorf("the third consumer has not received the multicast")
+		}
+	})
+}
+
+func startMulticastPair(t *Simulation) (near, far *Router) {
+	multicast := Section("address", Attributes{"prefix": "x", "distribution": "multicast"})
+	near, far = Interior(t, "A", multicast), Interior(t, "B", multicast)
+	Start(near, far.Join(near))
+	return near, far
 }
 
 // The first router sends its annotations in a frame of their own, whose size depends on the router's id.
