@@ -67,8 +67,6 @@ var floodSizes = [2]int{2000, 6000}
 
 // windowRate returns the bytes a second that a configured linkCapacity is sure to let a flood send over a slow link: one window in the
 // longest round trip of its three connections. The default window follows the path (RT E46a), and sets no such limit.
-// The rate ignores a configured maxSessionFrames. With both small sessions and small frames, floods on a 600 ms link fill that window at
-// 10 to 13 kB/s each, and may be reported as starved (seed 1452082926).
 func (r *run) windowRate(size int, f *history.Fault) int {
 	if r.linkCapacity == 0 {
 		return math.MaxInt
