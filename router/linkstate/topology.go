@@ -155,7 +155,6 @@ func (e *Engine) logPaths() {
 // resets the request backoff of a router whose outgoing link or cost has changed.
 func (e *Engine) reportRoutes() {
 	var changed []Node
-	var regained []*node
 	for _, n := range e.nodes {
 		r := Node{ID: n.id, Index: n.index, Out: n.outLink(), Inbound: -1}
 		if n.link != nil {
@@ -174,8 +173,8 @@ func (e *Engine) reportRoutes() {
 		if r.Out != was.Out || r.Cost != was.Cost { // a request may have been lost on the old route
 			n.lsr.wait, n.mar.wait = 0, 0
 		}
-		if was.Out == 0 && r.NextHop != "" {
-			regained = append(regained, n)
+		if was.Out == 0 && r.NextHop != "" && len(e.nodes) <= maxAskedAtReturn {
+			n.needLSR = true
 		}
 		if r.Out != was.Out || r.Link != was.Link || r.NextHop != was.NextHop || r.Cost != was.Cost || r.Hops != was.Hops ||
 			r.Inbound != was.Inbound || !sameSet(r.Origins, was.Origins) {
@@ -183,23 +182,16 @@ func (e *Engine) reportRoutes() {
 			changed = append(changed, r)
 		}
 	}
-	checkForRestarts(regained)
 	if len(changed) > 0 || e.radius != e.reportedRadius {
 		e.reportedRadius = e.radius
 		e.emit(RoutesChanged{changed, e.radius})
 	}
 }
 
-// checkForRestarts requests the link state of distant routers that have become reachable. Such a
-// router may have restarted while its RAs could not arrive, and its answer shows that (IR 2.11). No
-// router is asked if many have returned, because all routers of a large network would ask each other.
-func checkForRestarts(regained []*node) {
-	if len(regained) <= fewAwaited {
-		for _, n := range regained {
-			n.needLSR = true
-		}
-	}
-}
+// A router that knows at most maxAskedAtReturn other routers requests the link state of each distant
+// router that becomes reachable. The distant router may have restarted while its RAs could not
+// arrive, and its answer shows that (IR 2.11). In a larger network, the requests could overload the routers.
+const maxAskedAtReturn = 16
 
 func sameSet(a, b Set) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
