@@ -104,23 +104,27 @@ func (it *queuedDelivery) isArriving() bool {
 }
 
 // passHeld deals with the streams that wait for their last chunk at the head of a consumer's queue.
-// It lets all their senders continue, because another consumer may have the same streams in another
-// order. If each of the streams may be passed, it moves the next delivery to the head.
+// It lets all their senders continue: another consumer may have the same streams in another order, and
+// each stream would then wait for the other. It moves the first delivery behind the streams to the head
+// if they all may be passed, or if the router would otherwise soon drop that delivery (RT F93). An
+// unfinished stream never passes.
 //
 // It reports whether a drain may be answered although the queue is not empty: the queue has only held
 // streams, or waits for a multicast, which other consumers can stop.
 func (lc *lockedConn) passHeld(out *outLink, b *batch) (endsDrain bool) {
-	mayPass := true
+	mayPass, waitingBytes := true, out.queuedBytes
 	for i := range out.queue.n {
 		it := out.queue.at(i)
 		if it.gap {
 			continue
 		}
 		if !it.isHeldForConsumer() {
-			if mayPass && !it.isArriving() {
-				out.queue.moveToHead(it)
+			nearsDrop := !it.holdsCredit() && (out.queue.len() > int(out.capacity)/2 || waitingBytes > overloadBytes/2)
+			if it.isArriving() || !(mayPass || nearsDrop) {
+				return endsDrain
 			}
-			return endsDrain
+			out.queue.moveToHead(it)
+			return false
 		}
 		s := it.stream
 		if s.counted > 0 {
@@ -128,16 +132,17 @@ func (lc *lockedConn) passHeld(out *outLink, b *batch) (endsDrain bool) {
 			s.endBackpressure(b)
 		}
 		if wait := s.untilPassable(b.now); wait > 0 {
-			mayPass, endsDrain = false, endsDrain || s.multicast
+			mayPass = false
 			lc.watchHeld(s, wait)
 		}
+		endsDrain, waitingBytes = endsDrain || s.multicast, waitingBytes-it.bytes()
 	}
 	return true
 }
 
 // multicastPause is how long a held multicast from another router must be silent before other
 // messages pass it. It is longer than for other streams, because a slow consumer at any router stops
-// a multicast (RT F65). The default idle timeout ends a dead sender's stream sooner.
+// a multicast (RT F65).
 const multicastPause = 20 * time.Second
 
 // untilPassable returns how long other messages must still wait behind a held stream, if no more of

@@ -242,7 +242,7 @@ func TestDrainDoesNotWaitForAHeldMessage(t *testing.T) {
 	t.Parallel()
 	for _, behind := range []int{0, 1} {
 		Simulated(t, fmt.Sprint(behind, " behind"), func(t *Simulation) {
-			near, far := startMulticastPair(t)
+			near, far := startMulticastPair(t, nil)
 			consumers := []*Receiver{far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x")}
 			for _, in := range consumers {
 				in.Grant(1)
@@ -272,7 +272,7 @@ func TestDrainDoesNotWaitForAHeldMessage(t *testing.T) {
 func TestHeldMessageDoesNotStopTheNextOne(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		near, far := startMulticastPair(t)
+		near, far := startMulticastPair(t, nil)
 		far.Connect(t).Receiver("x").Grant(10)
 		far.Connect(t).Receiver("x").Grant(10)
 		near.Connect(t).Sender(Named, "x").Prepare(Text(LargeBody(200_000))).SendUpTo(160_000)
@@ -286,9 +286,34 @@ func TestHeldMessageDoesNotStopTheNextOne(t *testing.T) {
 	})
 }
 
-func startMulticastPair(t *Simulation) (near, far *Router) {
+// Only one copy of a presettled multicast holds its sender's credit. The others would be dropped if they piled up behind a stalled message (RT F93).
+func TestStalledMulticastCostsNoPresettledMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ count, size int }{"many": {1000, 10}, "large": {120, 100_000}} {
+		Simulated(t, name, func(t *Simulation) {
+			near, far := startMulticastPair(t, Attributes{"messageMemory": "64M"})
+			consumers := []*Receiver{far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x")}
+			for _, in := range consumers {
+				in.AcceptAll()
+			}
+			near.Connect(t).Sender(Named, "x").Prepare(Text(LargeBody(200_000))).SendUpTo(160_000)
+			time.Sleep(100 * time.Millisecond)
+			out := near.Connect(t).Sender(Named, "x")
+			for range c.count {
+				out.Send(Text(LargeBody(c.size)), Presettled)
+				time.Sleep(2 * time.Millisecond)
+			}
+			for _, in := range consumers {
+				in.Receive(c.count)
+			}
+		})
+	}
+}
+
+func startMulticastPair(t *Simulation, farSettings Attributes) (near, far *Router) {
 	multicast := Section("address", Attributes{"prefix": "x", "distribution": "multicast"})
 	near, far = Interior(t, "A", multicast), Interior(t, "B", multicast)
+	far.Settings = farSettings
 	Start(near, far.Join(near))
 	return near, far
 }
