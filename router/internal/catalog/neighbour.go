@@ -36,10 +36,16 @@ func isReachable(n Node) bool {
 	return via != nil
 }
 
+// statesRelease reports whether the capabilities of a peer's open show its release. A router that ends
+// a connection during the handshake sends an open without them, and without its id.
+func statesRelease(conn Conn) bool { return conn.Principal().Container != "" }
+
+func isOlderNeighbour(conn Conn) bool { return statesRelease(conn) && !conn.ExchangesLists() }
+
 // NeighbourOpened adds a connection to another router.
 func (c *Catalog) NeighbourOpened(conn Conn) {
 	addToSet(c.neighbours, conn.Principal().Container, conn)
-	if !conn.ExchangesLists() {
+	if isOlderNeighbour(conn) {
 		c.olderNeighbours++
 	}
 	if isOlderInterior(conn) {
@@ -53,7 +59,7 @@ func (c *Catalog) NeighbourOpened(conn Conn) {
 // sent on it. It is called once for each NeighbourOpened.
 func (c *Catalog) NeighbourClosed(conn Conn) {
 	removeFromSet(c.neighbours, conn.Principal().Container, conn)
-	if !conn.ExchangesLists() {
+	if isOlderNeighbour(conn) {
 		c.olderNeighbours--
 	}
 	if isOlderInterior(conn) {

@@ -43,3 +43,17 @@ func TestRejectionNamesAnOlderRouter(t *testing.T) {
 		}
 	})
 }
+
+// A router that gives up a handshake sends an empty open and a close. If that counted as an older router, all clients would share one link
+// to the broker, which fetches messages that they never see (QUEUE 12.3).
+func TestAbandonedHandshakeIsNoOlderRouter(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", []way{ways[0], ways[2]}, func(n *network) {
+		port := n.far.Listen(Attributes{"role": "inter-router"})
+		n.startWith(standin.Settings{}, nil)
+		n.receiver().Grant(1)
+		DialAs(n, port, "").Close()
+		rest()
+		n.far.Agent(n).Await("router.config.autoLink", "X.in", Attributes{"privateLinks": 1})
+	})
+}
