@@ -36,11 +36,12 @@ func isReachable(n Node) bool {
 	return via != nil
 }
 
-// statesRelease reports whether the capabilities of a peer's open show its release. A router that ends
-// a connection during the handshake sends an open without them, and without its id.
-func statesRelease(conn Conn) bool { return conn.Principal().Container != "" }
+// IsAbandonedHandshake reports whether the peer's open has no container id. A router sends such an
+// open only before a close, to abandon a handshake. That open has no capabilities, so it does not show
+// the router's version.
+func IsAbandonedHandshake(conn Conn) bool { return conn.Principal().Container == "" }
 
-func isOlderNeighbour(conn Conn) bool { return statesRelease(conn) && !conn.ExchangesLists() }
+func isOlderNeighbour(conn Conn) bool { return !IsAbandonedHandshake(conn) && !conn.ExchangesLists() }
 
 // NeighbourOpened adds a connection to another router.
 func (c *Catalog) NeighbourOpened(conn Conn) {

@@ -44,7 +44,7 @@ func TestRejectionNamesAnOlderRouter(t *testing.T) {
 	})
 }
 
-// A router that gives up a handshake sends an empty open and a close. If that counted as an older router, all clients would share one link
+// A router that abandons a handshake sends an empty open and a close. If that counted as an older router, all clients would share one link
 // to the broker, which fetches messages that they never see (QUEUE 12.3).
 func TestAbandonedHandshakeIsNoOlderRouter(t *testing.T) {
 	t.Parallel()
