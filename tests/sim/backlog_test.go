@@ -36,7 +36,7 @@ func addExpiringBacklog(r *run) {
 	r.addProducer(p, style{name: "occasional", send: func(p production, a *app, l *Sender) {
 		a.repeat(5*time.Second, func() { a.sendOne(l, p.next(a)) })
 	}}, Pick(r.random, SenderKinds...))
-	r.addConsumers(p.to, 1, &r.reading, nil)[0].late = true
+	r.addConsumers(p.to, 1, &r.forwarding, nil)[0].late = true // until its backlog is gone, messages expire into the other queue
 	r.addReader(&history.Reader{Name: expired, Of: p.to, Discards: []string{"expired"}}, 1, &r.reading, nil)[0].late = true
 }
 
