@@ -50,7 +50,7 @@ type Watch struct {
 // openConns indexes the open connections and the watches on them. The core owns it.
 type openConns struct {
 	all        map[uint64]*Conn
-	routers    map[*Conn]struct{} // connections of role inter-router or edge
+	routers    map[*Conn]struct{} // the connections for which leadsToNeighbour holds
 	watchCount uint64             // watches ever added; the source of Watch.order
 
 	// These two index only the connections of role route-container.
@@ -166,28 +166,34 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 	return list
 }
 
+// leadsToNeighbour reports whether the peer counts as another router: the connection has the role
+// inter-router or edge, and the peer has not abandoned the handshake. A router does that with an open
+// that has no container id and no properties, followed by a close (RT E2b).
+func (c *Conn) leadsToNeighbour() bool {
+	peer := c.remote.Load()
+	return c.opts.Role.OfRouters() && (peer.container != "" || len(peer.properties) > 0)
+}
+
 // connOpened registers an open connection and notifies its watches. It also reports an uplink to
-// the edge logic, and an embedded broker to the queue directory. The connection's reader posts the
-// call.
+// the edge logic, and a neighbour or an embedded broker to the queue directory. The connection's
+// reader posts the call.
 func (co *core) connOpened(c *Conn) {
 	co.open.all[c.opts.ID] = c
 	if c.opts.Role == RoleRouteContainer && c.product().RoutesByCC {
 		co.catalog.DeclareBrokerPath()
 	}
-	if c.opts.Role.OfRouters() {
-		co.open.routers[c] = struct{}{}
-	}
 	if c.opts.Role == RoleRouteContainer {
 		addToSet(co.open.connsByLabel, c.Label(), c.opts.ID, c)
 		addToSet(co.open.connsByContainer, c.ContainerID(), c.opts.ID, c)
 	}
-	if co.edge != nil && c.opts.Role == RoleEdge {
-		co.edge.addUplink(c)
-	}
 	if c.opts.Broker != "" {
 		co.catalog.BrokerChanged(c.opts.Broker, catalogConn{c}, true)
 	}
-	if c.opts.Role.OfRouters() {
+	if c.leadsToNeighbour() {
+		co.open.routers[c] = struct{}{}
+		if co.edge != nil && c.opts.Role == RoleEdge {
+			co.edge.addUplink(c)
+		}
 		co.catalog.NeighbourOpened(catalogConn{c})
 		if c.opts.Role == RoleInterRouter && co.linkState != nil {
 			co.lists.begin(c, directory.Interior)
@@ -209,12 +215,14 @@ func (co *core) connClosed(c *Conn) {
 	delete(co.open.routers, c)
 	removeFromSet(co.open.connsByLabel, c.Label(), c.opts.ID)
 	removeFromSet(co.open.connsByContainer, c.ContainerID(), c.opts.ID)
-	if c.opts.Role.OfRouters() {
-		co.lists.end(c)
+	co.lists.end(c)
+	if c.leadsToNeighbour() {
 		co.catalog.NeighbourClosed(catalogConn{c})
 	}
 	if co.edge != nil {
 		co.edge.removeUplink(c)
+	} else if c.opts.Role == RoleEdge { // a peer that is no neighbour can still attach an edge router's links
+		co.catalog.EdgeClosed(catalogConn{c})
 	}
 	if c.opts.Broker != "" {
 		co.catalog.BrokerChanged(c.opts.Broker, catalogConn{c}, false)

@@ -10,7 +10,6 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
-	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/gate"
 	"qdrouter/router/internal/outbox"
 )
@@ -145,9 +144,6 @@ func (r *Router) directorySize() int32 {
 // noteNeighbour records a new connection to another router, and the directory size in that router's
 // open.
 func (j *joinState) noteNeighbour(c *Conn) {
-	if catalog.IsAbandonedHandshake(catalogConn{c}) {
-		return
-	}
 	j.isolated = false
 	if !j.active {
 		return

@@ -124,6 +124,7 @@ func TestRouteInEveryOrder(t *testing.T) {
 					edge = h.connectEdge(s.rights, "q")
 				case event == "edge":
 					h.NeighbourClosed(edge)
+					h.EdgeClosed(edge)
 					edge = nil
 				case event == "interior" && !reachable:
 					reachable = true

@@ -262,7 +262,7 @@ func (c *Catalog) olderInteriorLeft() {
 }
 
 func isOlderInterior(conn Conn) bool {
-	return !IsAbandonedHandshake(conn) && conn.Principal().Role != gate.Edge && !conn.PassesPrivateLinks()
+	return conn.Principal().Role != gate.Edge && !conn.PassesPrivateLinks()
 }
 
 // checkSharing updates the SharedOut and SharedIn records, which make the clients of an external

@@ -36,17 +36,10 @@ func isReachable(n Node) bool {
 	return via != nil
 }
 
-// IsAbandonedHandshake reports whether the peer's open has no container id. A router sends such an
-// open only before a close, to abandon a handshake. That open has no capabilities, so it does not show
-// the router's version.
-func IsAbandonedHandshake(conn Conn) bool { return conn.Principal().Container == "" }
-
-func isOlderNeighbour(conn Conn) bool { return !IsAbandonedHandshake(conn) && !conn.ExchangesLists() }
-
 // NeighbourOpened adds a connection to another router.
 func (c *Catalog) NeighbourOpened(conn Conn) {
 	addToSet(c.neighbours, conn.Principal().Container, conn)
-	if isOlderNeighbour(conn) {
+	if !conn.ExchangesLists() {
 		c.olderNeighbours++
 	}
 	if isOlderInterior(conn) {
@@ -56,20 +49,23 @@ func (c *Catalog) NeighbourOpened(conn Conn) {
 	c.checkOlderNeighbours()
 }
 
-// NeighbourClosed removes a connection to another router, and the records that an edge router has
-// sent on it. It is called once for each NeighbourOpened.
+// NeighbourClosed removes a connection to another router. It is called once for each
+// NeighbourOpened.
 func (c *Catalog) NeighbourClosed(conn Conn) {
 	removeFromSet(c.neighbours, conn.Principal().Container, conn)
-	if isOlderNeighbour(conn) {
+	if !conn.ExchangesLists() {
 		c.olderNeighbours--
 	}
 	if isOlderInterior(conn) {
 		c.olderInteriorLeft()
 	}
-	if c.isOwnEdge(conn) {
-		c.closeFeed(conn)
-		c.edgeLost(conn)
-	}
+}
+
+// EdgeClosed ends the feed of an edge router whose connection to this router has ended, and removes
+// the records that the edge router has sent on that connection.
+func (c *Catalog) EdgeClosed(conn Conn) {
+	c.closeFeed(conn)
+	c.edgeLost(conn)
 }
 
 // isOwnEdge reports whether the peer is an edge router that has connected to this router.
