@@ -169,9 +169,7 @@ func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
 		"multicast":             {"multicast", time.Second, 0, 21 * time.Second},
 	} {
 		Simulated(t, name, func(t *Simulation) {
-			address := Section("address", Attributes{"prefix": "x", "distribution": c.distribution})
-			near, far := Interior(t, "A", address), Interior(t, "B", address)
-			Start(near, far.Join(near))
+			near, far := startPair(t, c.distribution, nil)
 			in, out, other := far.Connect(t).Receiver("x"), near.Connect(t).Sender(Named, "x"), far.Connect(t).Sender(Named, "x")
 			in.Grant(1)
 			out.Send(Text("first"))
@@ -242,7 +240,7 @@ func TestDrainDoesNotWaitForAHeldMessage(t *testing.T) {
 	t.Parallel()
 	for _, behind := range []int{0, 1} {
 		Simulated(t, fmt.Sprint(behind, " behind"), func(t *Simulation) {
-			near, far := startMulticastPair(t, nil)
+			near, far := startPair(t, "multicast", nil)
 			consumers := []*Receiver{far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x")}
 			for _, in := range consumers {
 				in.Grant(1)
@@ -272,7 +270,7 @@ func TestDrainDoesNotWaitForAHeldMessage(t *testing.T) {
 func TestHeldMessageDoesNotStopTheNextOne(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		near, far := startMulticastPair(t, nil)
+		near, far := startPair(t, "multicast", nil)
 		far.Connect(t).Receiver("x").Grant(10)
 		far.Connect(t).Receiver("x").Grant(10)
 		near.Connect(t).Sender(Named, "x").Prepare(Text(LargeBody(200_000))).SendUpTo(160_000)
@@ -291,7 +289,7 @@ func TestStalledMulticastCostsNoPresettledMessages(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ count, size int }{"many": {1000, 10}, "large": {120, 100_000}} {
 		Simulated(t, name, func(t *Simulation) {
-			near, far := startMulticastPair(t, Attributes{"messageMemory": "64M"})
+			near, far := startPair(t, "multicast", Attributes{"messageMemory": "64M"})
 			consumers := []*Receiver{far.Connect(t).Receiver("x"), far.Connect(t).Receiver("x")}
 			for _, in := range consumers {
 				in.AcceptAll()
@@ -310,9 +308,10 @@ func TestStalledMulticastCostsNoPresettledMessages(t *testing.T) {
 	}
 }
 
-func startMulticastPair(t *Simulation, farSettings Attributes) (near, far *Router) {
-	multicast := Section("address", Attributes{"prefix": "x", "distribution": "multicast"})
-	near, far = Interior(t, "A", multicast), Interior(t, "B", multicast)
+// startPair starts two connected routers, at which the address x has the given distribution.
+func startPair(t *Simulation, distribution string, farSettings Attributes) (near, far *Router) {
+	address := Section("address", Attributes{"prefix": "x", "distribution": distribution})
+	near, far = Interior(t, "A", address), Interior(t, "B", address)
 	far.Settings = farSettings
 	Start(near, far.Join(near))
 	return near, far
