@@ -370,6 +370,12 @@ func (lc *lockedConn) isOverloaded(out *outLink, most int) bool {
 	return out.queuedBytes > bound && out.queuedBytes-out.queue.at(0).bytes() > bound
 }
 
+// nearsOverload reports whether the queue has reached half of a limit at which isOverloaded can
+// hold. waitingBytes is the size of the queued deliveries that count towards the limit on bytes.
+func (out *outLink) nearsOverload(waitingBytes int) bool {
+	return out.queue.len() > int(out.capacity)/2 || waitingBytes > overloadBytes/2
+}
+
 // releaseUnsent releases the unsent deliveries of a blocked link whose publishers cannot continue,
 // and returns their number. Deliveries from another router wait twice as long, because the state of
 // their publisher is unknown here.

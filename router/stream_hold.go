@@ -119,7 +119,7 @@ func (lc *lockedConn) passHeld(out *outLink, b *batch) (endsDrain bool) {
 			continue
 		}
 		if !it.isHeldForConsumer() {
-			nearsDrop := !it.holdsCredit() && (out.queue.len() > int(out.capacity)/2 || waitingBytes > overloadBytes/2)
+			nearsDrop := !it.holdsCredit() && out.nearsOverload(waitingBytes)
 			if it.isArriving() || !(mayPass || nearsDrop) {
 				return endsDrain
 			}

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"sync"
 	"time"
 
 	"qdrouter/amqp"
@@ -41,7 +42,7 @@ func (co *core) reviewWindow(s *session) (isClosed bool) {
 	}
 	for c, streams := range byConn {
 		co.withConnLocked(c, func(lc *lockedConn, b *batch) {
-			blocked := lc.blockedStreamLinks(b.now)
+			blocked := sync.OnceValue(func() []*outLink { return lc.blockedStreamLinks(b.now) })
 			for _, first := range streams {
 				first.exemptStreamsBehind(blocked, b)
 			}
@@ -79,8 +80,8 @@ func (lc *lockedConn) blockedStreamLinks(now int64) (blocked []*outLink) {
 
 // exemptStreamsBehind ends the backpressure of the streams of the same session that wait until more of s has
 // arrived. The queues of another router are unknown. So a stream counts as waiting there if it has the same address,
-// and its link is in blocked. The connection of s.out must be locked.
-func (s *stream) exemptStreamsBehind(blocked []*outLink, b *batch) {
+// and blocked returns its link. The connection of s.out must be locked.
+func (s *stream) exemptStreamsBehind(blocked func() []*outLink, b *batch) {
 	if s.out.awaitedStream() != s {
 		return
 	}
@@ -93,7 +94,7 @@ func (s *stream) exemptStreamsBehind(blocked []*outLink, b *batch) {
 	}
 	exemptOn(s.out)
 	if s.address != nil {
-		for _, out := range blocked {
+		for _, out := range blocked() {
 			exemptOn(out)
 		}
 	}
