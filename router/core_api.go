@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 )
 
@@ -50,7 +51,7 @@ type Watch struct {
 // openConns indexes the open connections and the watches on them. The core owns it.
 type openConns struct {
 	all        map[uint64]*Conn
-	routers    map[*Conn]struct{} // the connections for which leadsToNeighbour holds
+	routers    map[*Conn]struct{} // connections to neighbours; see leadsToNeighbour
 	watchCount uint64             // watches ever added; the source of Watch.order
 
 	// These two index only the connections of role route-container.
@@ -166,13 +167,15 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 	return list
 }
 
-// leadsToNeighbour reports whether the peer counts as another router: the connection has the role
-// inter-router or edge, and the peer has not abandoned the handshake. A router does that with an open
-// that has no container id and no properties, followed by a close (RT E2b).
+// leadsToNeighbour reports whether the connection has the role inter-router or edge, and the peer's
+// open has a container id or properties. A router that abandons a handshake sends an open with neither
+// (RT E2b).
 func (c *Conn) leadsToNeighbour() bool {
 	peer := c.remote.Load()
 	return c.opts.Role.OfRouters() && (peer.container != "" || len(peer.properties) > 0)
 }
+
+var errEmptyOpen = &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the peer is not a router: its open has no container id"}
 
 // connOpened registers an open connection and notifies its watches. It also reports an uplink to
 // the edge logic, and a neighbour or an embedded broker to the queue directory. The connection's
@@ -199,6 +202,12 @@ func (co *core) connOpened(c *Conn) {
 			co.lists.begin(c, directory.Interior)
 		}
 		co.join.noteNeighbour(c)
+	} else if c.opts.Role.OfRouters() && !c.opts.Incoming {
+		co.withConnLocked(c, func(lc *lockedConn, _ *batch) {
+			if !lc.dead && !lc.eng.CloseSent() {
+				lc.closeAndLinger(errEmptyOpen, closeWait)
+			}
+		})
 	}
 	for _, w := range co.open.watchesFor(c) {
 		w.notifyOpened([]*Conn{c})
@@ -221,7 +230,7 @@ func (co *core) connClosed(c *Conn) {
 	}
 	if co.edge != nil {
 		co.edge.removeUplink(c)
-	} else if c.opts.Role == RoleEdge { // a peer that is no neighbour can still attach an edge router's links
+	} else if c.opts.Role == RoleEdge { // also after an empty open, because any peer of this role can subscribe to records and send them
 		co.catalog.EdgeClosed(catalogConn{c})
 	}
 	if c.opts.Broker != "" {

@@ -230,7 +230,7 @@ func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.opts.ID)
 		r.NoteEvent(c.peerEvent(ConnectionClosed, c.closeReason()))
-		if c.opts.Role.OfRouters() && !c.reader.closed {
+		if c.leadsToNeighbour() && !c.reader.closed {
 			c.noteCut()
 		}
 		r.postCall(func(co *core) { co.connClosed(c) })

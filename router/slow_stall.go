@@ -370,8 +370,8 @@ func (lc *lockedConn) isOverloaded(out *outLink, most int) bool {
 	return out.queuedBytes > bound && out.queuedBytes-out.queue.at(0).bytes() > bound
 }
 
-// nearsOverload reports whether the queue has reached half of a limit at which isOverloaded can
-// hold. waitingBytes is the size of the queued deliveries that count towards the limit on bytes.
+// nearsOverload reports whether the queue exceeds half of the lowest limit that isOverloaded applies,
+// in deliveries or in bytes. waitingBytes is the size of the queued deliveries that count.
 func (out *outLink) nearsOverload(waitingBytes int) bool {
 	return out.queue.len() > int(out.capacity)/2 || waitingBytes > overloadBytes/2
 }
