@@ -326,8 +326,8 @@ func (c *Conn) Done() {
 
 // RemoteOpen applies policy to the peer's open. If the peer is admitted, it records the peer's
 // settings, sends the router's open unless that was sent already, and announces the connection. It
-// returns an error only for an invalid tenant; admitConnection, admitLogin and admitClientID handle
-// the other refusals.
+// returns an error only for an invalid tenant; refuseEmptyOpen, admitConnection, admitLogin and
+// admitClientID handle the other refusals.
 func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c := fh.Conn
 	o = o.Clone()
@@ -361,6 +361,9 @@ func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 				c.r.logf("ROUTER", Debug, "Remote router annotations version: %d", n)
 			}
 		}
+	}
+	if fh.refuseEmptyOpen(peer) {
+		return nil
 	}
 	admission := c.r.admit(&c.opts, o)
 	if !fh.admitConnection(o, &admission, peer) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 )
 
@@ -167,16 +166,6 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 	return list
 }
 
-// leadsToNeighbour reports whether the connection has the role inter-router or edge, and the peer's
-// open has a container id or properties. A router that abandons a handshake sends an open with neither
-// (RT E2b).
-func (c *Conn) leadsToNeighbour() bool {
-	peer := c.remote.Load()
-	return c.opts.Role.OfRouters() && (peer.container != "" || len(peer.properties) > 0)
-}
-
-var errEmptyOpen = &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the peer is not a router: its open has no container id"}
-
 // connOpened registers an open connection and notifies its watches. It also reports an uplink to
 // the edge logic, and a neighbour or an embedded broker to the queue directory. The connection's
 // reader posts the call.
@@ -202,12 +191,6 @@ func (co *core) connOpened(c *Conn) {
 			co.lists.begin(c, directory.Interior)
 		}
 		co.join.noteNeighbour(c)
-	} else if c.opts.Role.OfRouters() && !c.opts.Incoming {
-		co.withConnLocked(c, func(lc *lockedConn, _ *batch) {
-			if !lc.dead && !lc.eng.CloseSent() {
-				lc.closeAndLinger(errEmptyOpen, closeWait)
-			}
-		})
 	}
 	for _, w := range co.open.watchesFor(c) {
 		w.notifyOpened([]*Conn{c})

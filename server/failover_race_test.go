@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strings"
@@ -22,6 +23,7 @@ type scriptedHost struct {
 	drops      bool          // connection requests get no answer
 	refusesFor time.Duration // from the start
 	delay      time.Duration // between a connection and its answer
+	abandons   bool          // the answer is an empty open and a close
 }
 
 // scriptedHosts is a Network with the hosts a, b and so on.
@@ -48,6 +50,11 @@ func (n *scriptedHosts) Dial(ctx context.Context, address string) (net.Conn, err
 		time.Sleep(h.delay)
 		answer := amqp.AppendFrame(slices.Clone(amqp.HeaderSASL[:]), amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}})
 		answer = append(amqp.AppendFrame(answer, amqp.FrameSASL, 0, &amqp.SASLOutcome{}), amqp.HeaderAMQP[:]...)
+		if h.abandons {
+			ours.Write(amqp.AppendFrame(amqp.AppendFrame(answer, amqp.FrameAMQP, 0, &amqp.Open{}), amqp.FrameAMQP, 0, &amqp.Close{}))
+			io.Copy(io.Discard, ours)
+			return
+		}
 		ours.Write(amqp.AppendFrame(answer, amqp.FrameAMQP, 0, &amqp.Open{ContainerID: address}))
 		for range 2 { // the sasl-init and the open, each after its header
 			ours.Read(make([]byte, len(amqp.HeaderAMQP)))
@@ -108,6 +115,28 @@ func TestAlternatesJoinAnUnansweredAttempt(t *testing.T) {
 				if got.Status != statusSuccess || !strings.Contains(got.Message, "Connection Opened") ||
 					!strings.HasPrefix(got.FailoverURLs, "amqp://"+tt.open[:1]) || got.LastError != tt.lastError {
 					t.Errorf("status %+v, want an open connection to %s and the last error %q", got, tt.open[:1], tt.lastError)
+				}
+			})
+		})
+	}
+}
+
+// RT E2b: an abandoned handshake is a failed attempt, so a connector to another router goes on to its alternate.
+func TestAbandonedHandshakesLeadToTheAlternate(t *testing.T) {
+	for mode, role := range map[string]string{"interior": "inter-router", "edge": "edge"} {
+		t.Run(role, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := &scriptedHosts{hosts: []scriptedHost{{abandons: true}, {}}, start: time.Now(), opens: make(chan string, 100)}
+				defer n.conns.Wait()
+				cfg := parse(t, section("router", "mode: "+mode, "id: R")+section("connector", "role: "+role, "host: a", "port: 1", "alternateUrls: b:1"))
+				s := must(New(cfg, Options{Logs: memoryLog(t), Network: n}))(t)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				n.conns.Go(func() { s.Run(ctx) })
+				select {
+				case <-n.opens:
+				case <-time.After(10 * time.Second):
+					t.Error("the alternate has got no open")
 				}
 			})
 		})

@@ -61,7 +61,7 @@ func TestEmptyOpen(t *testing.T) {
 		events   []string
 		err      *amqp.Error
 	}{
-		"uplink is abandoned":           {mode: Edge, role: RoleEdge, closes: true},
+		"uplink is abandoned":           {mode: Edge, role: RoleEdge, closes: true, err: errEmptyOpen},
 		"uplink stays":                  {mode: Edge, role: RoleEdge, err: errEmptyOpen},
 		"uplink has only an id":         {mode: Edge, role: RoleEdge, open: amqp.Open{ContainerID: "A"}, events: reachedAndLost},
 		"uplink has only properties":    {mode: Edge, role: RoleEdge, open: amqp.Open{Properties: product}, events: reachedAndLost},
