@@ -2,7 +2,7 @@ package router
 
 import "qdrouter/amqp"
 
-// A router that abandons a handshake sends an empty open, and then a close. The empty open has no
+// A router that must send a close before its own open first sends an empty open. That open has no
 // capabilities, so it looks like the open of an older router. Its sender is never a neighbour (RT E2b).
 
 var errEmptyOpen = &amqp.Error{Condition: amqp.ErrCondInvalidField,

@@ -23,7 +23,7 @@ type scriptedHost struct {
 	drops      bool          // connection requests get no answer
 	refusesFor time.Duration // from the start
 	delay      time.Duration // between a connection and its answer
-	abandons   bool          // the answer is an empty open and a close
+	emptyOpen  bool          // the host sends an empty open, and then waits for the connection to end
 }
 
 // scriptedHosts is a Network with the hosts a, b and so on.
@@ -50,8 +50,8 @@ func (n *scriptedHosts) Dial(ctx context.Context, address string) (net.Conn, err
 		time.Sleep(h.delay)
 		answer := amqp.AppendFrame(slices.Clone(amqp.HeaderSASL[:]), amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}})
 		answer = append(amqp.AppendFrame(answer, amqp.FrameSASL, 0, &amqp.SASLOutcome{}), amqp.HeaderAMQP[:]...)
-		if h.abandons {
-			ours.Write(amqp.AppendFrame(amqp.AppendFrame(answer, amqp.FrameAMQP, 0, &amqp.Open{}), amqp.FrameAMQP, 0, &amqp.Close{}))
+		if h.emptyOpen {
+			ours.Write(amqp.AppendFrame(answer, amqp.FrameAMQP, 0, &amqp.Open{}))
 			io.Copy(io.Discard, ours)
 			return
 		}
@@ -121,12 +121,12 @@ func TestAlternatesJoinAnUnansweredAttempt(t *testing.T) {
 	}
 }
 
-// RT E2b: an abandoned handshake is a failed attempt, so a connector to another router goes on to its alternate.
-func TestAbandonedHandshakesLeadToTheAlternate(t *testing.T) {
+// RT E2b: a connector to another router closes the connection after an empty open, and fails over to its alternate.
+func TestEmptyOpensLeadToTheAlternate(t *testing.T) {
 	for mode, role := range map[string]string{"interior": "inter-router", "edge": "edge"} {
 		t.Run(role, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				n := &scriptedHosts{hosts: []scriptedHost{{abandons: true}, {}}, start: time.Now(), opens: make(chan string, 100)}
+				n := &scriptedHosts{hosts: []scriptedHost{{emptyOpen: true}, {}}, start: time.Now(), opens: make(chan string, 100)}
 				defer n.conns.Wait()
 				cfg := parse(t, section("router", "mode: "+mode, "id: R")+section("connector", "role: "+role, "host: a", "port: 1", "alternateUrls: b:1"))
 				s := must(New(cfg, Options{Logs: memoryLog(t), Network: n}))(t)
@@ -136,7 +136,7 @@ func TestAbandonedHandshakesLeadToTheAlternate(t *testing.T) {
 				select {
 				case <-n.opens:
 				case <-time.After(10 * time.Second):
-					t.Error("the alternate has got no open")
+					t.Error("the alternate received no open")
 				}
 			})
 		})
