@@ -83,8 +83,10 @@ type inspection struct {
 	pair  []*Link // the sender and the receiver to the broker's management node
 }
 
+// start asks the question. The time limit exceeds every pause that the connection survives, because
+// an inspection without a result makes all clients share one link (QUEUE 12.1).
 func (x *inspection) start() {
-	x.limit = x.core.after(brokerRequestTimeout, func() { x.finish(noFinding) })
+	x.limit = x.core.after(x.conn.opts.IdleTimeout+brokerRequestTimeout, func() { x.finish(noFinding) })
 	product, name, choose := x.conn.product(), probePrefix+RandomName(), (*lockedConn).loneSession
 	if x.watcher != nil {
 		x.watcher.probeExistence(name, func() { x.finish(noFinding) })

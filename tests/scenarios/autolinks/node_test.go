@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -196,5 +197,29 @@ func TestCostOfAnIdleQueueAtRabbitMQ(t *testing.T) {
 			n.expect("probes", b.Stats(jobs).Attaches-before, c.probes)
 			n.expect("log lines about links", strings.Count(fmt.Sprint(n.far.Process.Log()), "Link "), logged)
 		})
+	}
+}
+
+// A pause of the broker's connection must not end the inspection of the node. All clients would then share one link for a minute, and
+// that link's returned messages would use up the broker's delivery limit.
+func TestInspectionOutlastsAPause(t *testing.T) {
+	t.Parallel()
+	const latency = 100 * time.Millisecond
+	for _, product := range []string{standin.RabbitMQ, standin.Artemis} {
+		for roundTrips := range 12 {
+			forWays(t, fmt.Sprint(product, "/after ", roundTrips, " round trips"), ways[:1], func(n *network) {
+				n.far.LinkTo(n.ExternalBroker(standin.Options{Name: "X", Product: product}), jobs, nil)
+				n.Network.Delay(simnet.Around("X"), latency)
+				Start(n.routers...)
+				time.Sleep(time.Duration(2*roundTrips+1) * latency)
+				resume := n.Network.Block(simnet.Around("X"))
+				time.Sleep(11 * time.Second)
+				resume()
+				converge()
+				for _, autoLink := range n.far.Query(n, "router.config.autoLink", "name", "operStatus", "sharedReason") {
+					n.expect(fmt.Sprint(autoLink["name"]), []any{autoLink["operStatus"], autoLink["sharedReason"]}, []any{"active", nil})
+				}
+			})
+		}
 	}
 }
