@@ -83,10 +83,8 @@ type inspection struct {
 	pair  []*Link // the sender and the receiver to the broker's management node
 }
 
-// start asks the question. The time limit exceeds every pause that the connection survives, because
-// an inspection without a result makes all clients share one link (QUEUE 12.1).
 func (x *inspection) start() {
-	x.limit = x.core.after(x.conn.opts.IdleTimeout+brokerRequestTimeout, func() { x.finish(noFinding) })
+	x.limit = x.core.after(brokerRequestTimeout, x.reviewDelay)
 	product, name, choose := x.conn.product(), probePrefix+RandomName(), (*lockedConn).loneSession
 	if x.watcher != nil {
 		x.watcher.probeExistence(name, func() { x.finish(noFinding) })
@@ -104,6 +102,21 @@ func (x *inspection) start() {
 		}
 		x.pair, choose = append(x.pair, l), func(*lockedConn) (*session, error) { return l.sess, nil }
 	}
+}
+
+// reviewDelay handles an inspection that has had no answer for brokerRequestTimeout. Without a result,
+// all clients share one link (QUEUE 12.1). So the inspection waits as long again, which outlasts every
+// pause that a connection with the default idle timeout survives. It ends at once if the broker has
+// accepted the link for the request but closed the session's window, as RabbitMQ does in an alarm.
+func (x *inspection) reviewDelay() {
+	lc := x.conn.lock()
+	isBlocked := len(x.pair) > 0 && x.pair[0].out.up && x.pair[0].sess.s.OutWindow() == 0
+	lc.unlock()
+	if isBlocked {
+		x.finish(noFinding)
+		return
+	}
+	x.limit = x.core.after(brokerRequestTimeout, func() { x.finish(noFinding) })
 }
 
 // probeKind finds the kind of node by attaching to it as a queue and, if x.bothKinds is set, as a

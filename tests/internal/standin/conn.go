@@ -124,7 +124,7 @@ func (c *conn) handle(f rawpeer.Frame) {
 	case *amqp.Begin:
 		s = &session{conn: c, channel: f.Channel, links: map[uint32]*link{}, nextIncoming: p.NextOutgoingID, outgoingLimit: p.IncomingWindow}
 		c.sessions[f.Channel] = s
-		s.send(&amqp.Begin{RemoteChannel: amqp.Some(f.Channel), IncomingWindow: wideWindow, OutgoingWindow: wideWindow,
+		s.send(&amqp.Begin{RemoteChannel: amqp.Some(f.Channel), IncomingWindow: c.broker.window(), OutgoingWindow: wideWindow,
 			HandleMax: amqp.Opt[uint32]{V: c.broker.Links - 1, Set: c.broker.Links > 0}})
 	case *amqp.End:
 		s.end()

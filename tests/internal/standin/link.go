@@ -137,7 +137,7 @@ func (l *link) handleFlow(f *amqp.Flow) {
 
 func (l *link) sendFlow() {
 	l.send(&amqp.Flow{
-		NextIncomingID: amqp.Some(l.nextIncoming), IncomingWindow: wideWindow, NextOutgoingID: l.nextOutgoing, OutgoingWindow: wideWindow,
+		NextIncomingID: amqp.Some(l.nextIncoming), IncomingWindow: l.conn.broker.window(), NextOutgoingID: l.nextOutgoing, OutgoingWindow: wideWindow,
 		Handle: amqp.Some(l.handle), DeliveryCount: amqp.Some(l.count), LinkCredit: amqp.Some(uint32(l.credit())), Drain: l.drain,
 	})
 }

@@ -33,6 +33,7 @@ type Options struct {
 	Port          int
 	Product       string
 	CreatesTopics bool     // a missing node becomes a topic, unless the attach has the capability queue; a queue refuses subscribers
+	Alarm         bool     // sessions take no transfers, as during a memory alarm of RabbitMQ
 	Defaults      Settings // of new nodes
 }
 
@@ -123,6 +124,14 @@ func (b *Broker) Kill() {
 		b.host = nil
 	})
 	b.running.Wait()
+}
+
+// window returns the incoming window of the broker's sessions.
+func (b *Broker) window() uint32 {
+	if b.Alarm {
+		return 0
+	}
+	return wideWindow
 }
 
 // do makes a change, and sends what follows from it.

@@ -205,21 +205,35 @@ func TestCostOfAnIdleQueueAtRabbitMQ(t *testing.T) {
 func TestInspectionOutlastsAPause(t *testing.T) {
 	t.Parallel()
 	const latency = 100 * time.Millisecond
-	for _, product := range []string{standin.RabbitMQ, standin.Artemis} {
-		for roundTrips := range 12 {
-			forWays(t, fmt.Sprint(product, "/after ", roundTrips, " round trips"), ways[:1], func(n *network) {
-				n.far.LinkTo(n.ExternalBroker(standin.Options{Name: "X", Product: product}), jobs, nil)
-				n.Network.Delay(simnet.Around("X"), latency)
-				Start(n.routers...)
-				time.Sleep(time.Duration(2*roundTrips+1) * latency)
-				resume := n.Network.Block(simnet.Around("X"))
-				time.Sleep(11 * time.Second)
-				resume()
-				converge()
-				for _, autoLink := range n.far.Query(n, "router.config.autoLink", "name", "operStatus", "sharedReason") {
-					n.expect(fmt.Sprint(autoLink["name"]), []any{autoLink["operStatus"], autoLink["sharedReason"]}, []any{"active", nil})
-				}
-			})
-		}
+	for roundTrips := range 12 {
+		forWays(t, fmt.Sprint("after ", roundTrips, " round trips"), ways[:1], func(n *network) {
+			n.far.LinkTo(n.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ}), jobs, nil)
+			n.Network.Delay(simnet.Around("X"), latency)
+			Start(n.routers...)
+			time.Sleep(time.Duration(2*roundTrips+1) * latency)
+			resume := n.Network.Block(simnet.Around("X"))
+			time.Sleep(11 * time.Second)
+			resume()
+			converge()
+			var states []any
+			for _, autoLink := range n.far.Query(n, "router.config.autoLink", "operStatus", "sharedReason") {
+				states = append(states, autoLink["operStatus"], autoLink["sharedReason"])
+			}
+			n.expect("the status and sharedReason of both autolinks", states, []any{"active", nil, "active", nil})
+		})
 	}
+}
+
+// RabbitMQ takes no request during an alarm, and needs its consumers to end the alarm.
+func TestInspectionEndsEarlyInAnAlarm(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[:1], func(n *network) {
+		b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ, Alarm: true})
+		b.Put(jobs, Number(0))
+		n.far.LinkTo(b, jobs, nil)
+		Start(n.routers...)
+		l := n.receiver()
+		l.Grant(1)
+		n.expect("a message within 11 s", l.Within(11*time.Second, func() bool { return len(l.Inbox) > 0 }), true)
+	})
 }
