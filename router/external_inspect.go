@@ -84,7 +84,7 @@ type inspection struct {
 }
 
 func (x *inspection) start() {
-	x.limit = x.core.after(brokerRequestTimeout, x.reviewDelay)
+	x.limit = x.core.after(brokerRequestTimeout, x.extendOrFinish)
 	product, name, choose := x.conn.product(), probePrefix+RandomName(), (*lockedConn).loneSession
 	if x.watcher != nil {
 		x.watcher.probeExistence(name, func() { x.finish(noFinding) })
@@ -104,11 +104,11 @@ func (x *inspection) start() {
 	}
 }
 
-// reviewDelay handles an inspection that has had no answer for brokerRequestTimeout. Without a result,
-// all clients share one link (QUEUE 12.1). So the inspection waits as long again, which outlasts every
-// pause that a connection with the default idle timeout survives. It ends at once if the broker has
-// accepted the link for the request but closed the session's window, as RabbitMQ does in an alarm.
-func (x *inspection) reviewDelay() {
+// extendOrFinish runs when an inspection has had no answer for brokerRequestTimeout. Without a result,
+// all clients share one link (QUEUE 12.1), so it extends the wait by another brokerRequestTimeout. The
+// total exceeds the default idle timeout. It ends the inspection instead if the broker has accepted
+// the request link but keeps the session window at 0, as RabbitMQ does during a memory or disk alarm.
+func (x *inspection) extendOrFinish() {
 	lc := x.conn.lock()
 	isBlocked := len(x.pair) > 0 && x.pair[0].out.up && x.pair[0].sess.s.OutWindow() == 0
 	lc.unlock()
