@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/internal/departure"
+	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/credit"
@@ -128,6 +129,34 @@ func (r *Router) FlushQueues() (messages int, outcomes bool) {
 		}
 	})
 	return messages, outcomes
+}
+
+// isSoleUplink reports whether the peer is an edge router that cannot fail over to another interior
+// router.
+func (c *Conn) isSoleUplink() bool {
+	_, stated := c.remote.Load().properties.Get(queuelink.SoleUplink)
+	return stated && c.opts.Role == RoleEdge && len(c.opts.Failover) == 0
+}
+
+// awaitOwnSenders reports whether a stopping router still has senders to the queues behind the
+// connection: senders of clients that have yet to leave, or closed senders whose messages it holds.
+// It lets the messages of the closed senders overfill their queues (CFG A28e).
+func (c *Conn) awaitOwnSenders() (remain bool) {
+	var senders []*queueBinding
+	c.lock().forEachLink(func(l *link) {
+		if l.leadsToBroker() && l.brokerLink.binding != nil && l.brokerLink.binding.isOwnSender() {
+			senders = append(senders, l.brokerLink.binding)
+		}
+	})
+	c.unlock()
+	for _, qb := range senders {
+		if qb.flushing {
+			qb.askToOverfill()
+		}
+		willLeave := !qb.isClosed() && qb.client.conn.opts.Incoming && qb.client.conn.servesClients()
+		remain = remain || qb.flushing || willLeave
+	}
+	return remain
 }
 
 // isOwnSender reports whether the binding belongs to a sender at this router that is not a broker.

@@ -16,6 +16,7 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/problem"
+	"qdrouter/internal/queuelink"
 	"qdrouter/logging"
 	"qdrouter/management"
 	"qdrouter/router"
@@ -301,6 +302,9 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 		dial: func(ctx context.Context, id uint64, t target, claim func() error, opened func(*amqp.Open, func() string)) error {
 			password, _, missing := e.Password()
 			options := o
+			if o.Role == router.RoleEdge && s.uplinkTargets() == 1 {
+				options.OpenProperties = append(slices.Clone(o.OpenProperties), amqp.MapEntry{Key: queuelink.SoleUplink, Value: true})
+			}
 			var err error
 			if options.OwnToken, err = connectorToken(e); err != nil {
 				return err
@@ -351,6 +355,21 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			return err
 		},
 	}
+}
+
+// uplinkTargets returns the number of interior routers that an edge router's connectors and their alternateUrls name.
+func (s *Server) uplinkTargets() (count int) {
+	s.mu.Lock()
+	connectors := slices.Collect(s.connectors.All())
+	s.mu.Unlock()
+	for _, c := range connectors {
+		if c.uplink {
+			c.mu.Lock()
+			count += c.failover.configured
+			c.mu.Unlock()
+		}
+	}
+	return count
 }
 
 // passwordsFirst moves the mechanisms that take a password to the front. Brokers offer EXTERNAL to a client without a certificate too,

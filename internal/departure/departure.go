@@ -56,7 +56,7 @@ type Peer struct {
 // that procedure.
 type Plan struct {
 	Settle   time.Duration // the deadline for the client to finish its work
-	Transact time.Duration // replaces Settle while a transaction has not reached its commit, if it is later
+	Transact time.Duration // replaces Settle, if it is later, while a transaction has not reached its commit or Departure.IsNeeded is set
 	Limit    time.Duration // the deadline for a commit that has started, and for messages that keep arriving
 	Reason   string        // the description in the close frame; with "", Proton and rhea get no frame, and a half-close follows
 }
@@ -110,6 +110,7 @@ type Departure struct {
 	Host     Host
 	Farewell string // the description in the close frame, if the plan has no reason
 	Closed   func() // called within Host.Do, just before the connection is closed
+	IsNeeded bool   // other clients' messages depend on the connection, which prolongs its first phase as a transaction does
 
 	phase      phase
 	since      time.Duration // the start of the phase, or when the output was last seen unwritten after the close
@@ -164,7 +165,7 @@ func (d *Departure) Step(now time.Duration) (again bool) {
 // observe applies the restrictions of the phase, also to links that are new, and returns what the
 // connection is doing.
 func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
-	a.working = d.Host.StopDeliveries()
+	a.working = d.Host.StopDeliveries() || d.IsNeeded
 	if d.phase >= draining {
 		d.Host.StopCredit()
 	}
@@ -190,7 +191,7 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	if a.working || a.committing {
 		d.quietAt = now + quietTime
 	}
-	if a.transacting && d.phase <= draining {
+	if (a.transacting || d.IsNeeded) && d.phase <= draining {
 		d.Settle = max(d.Settle, min(d.quietAt, d.Transact))
 	}
 	if a.arrived != d.arrived {
