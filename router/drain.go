@@ -131,17 +131,17 @@ func (r *Router) FlushQueues() (messages int, outcomes bool) {
 	return messages, outcomes
 }
 
-// isSoleUplink reports whether the peer is an edge router that cannot fail over to another interior
-// router.
+// isSoleUplink reports whether the peer is an edge router that knows no other interior router, and
+// has not learned one from this router's open.
 func (c *Conn) isSoleUplink() bool {
 	_, stated := c.remote.Load().properties.Get(queuelink.SoleUplink)
-	return stated && c.opts.Role == RoleEdge && len(c.opts.Failover) == 0
+	return stated && c.opts.Role == RoleEdge && len(c.opts.Failover) == 0 && c.opts.MoreFailover == nil
 }
 
-// awaitOwnSenders reports whether a stopping router still has senders to the queues behind the
-// connection: senders of clients that have yet to leave, or closed senders whose messages it holds.
-// It lets the messages of the closed senders overfill their queues (CFG A28e).
-func (c *Conn) awaitOwnSenders() (remain bool) {
+// flushOwnSenders lets the messages of closed senders overfill the queues behind a connection of a
+// stopping router. It reports whether senders to those queues remain: closed ones whose messages the
+// router holds, or those of clients that have yet to leave (CFG A28e).
+func (c *Conn) flushOwnSenders() (remain bool) {
 	var senders []*queueBinding
 	c.lock().forEachLink(func(l *link) {
 		if l.leadsToBroker() && l.brokerLink.binding != nil && l.brokerLink.binding.isOwnSender() {

@@ -75,7 +75,7 @@ func (co *core) farewell() string {
 func (co *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 	hadCredit := d.GivesCredit()
 	if h, ok := d.Host.(*departingConn); ok && co.stopsBrokers && h.c.isSoleUplink() {
-		d.IsNeeded = hadCredit && h.c.awaitOwnSenders()
+		d.IsNeeded = hadCredit && h.c.flushOwnSenders()
 	}
 	again := d.Step(time.Duration(co.now() - d.start))
 	// Restart the backoff: an edge router loses the presettled messages that it receives from now

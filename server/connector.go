@@ -357,7 +357,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 	}
 }
 
-// uplinkTargets returns the number of interior routers that an edge router's connectors and their alternateUrls name.
+// uplinkTargets returns the number of interior routers that an edge router's connectors know, from their settings or a failover list.
 func (s *Server) uplinkTargets() (count int) {
 	s.mu.Lock()
 	connectors := slices.Collect(s.connectors.All())
@@ -365,7 +365,7 @@ func (s *Server) uplinkTargets() (count int) {
 	for _, c := range connectors {
 		if c.uplink {
 			c.mu.Lock()
-			count += c.failover.configured
+			count += len(c.failover.targets)
 			c.mu.Unlock()
 		}
 	}

@@ -36,11 +36,13 @@ func TestStopStoresPresettledMessagesAtAnEdgeRouter(t *testing.T) {
 			name            string
 			maxCount        int
 			lingers, closes bool
+			delay           time.Duration
 		}{
 			{name: "a queue with room", maxCount: 10_000},
 			{name: "a queue with room, and a slow client", maxCount: 10_000, lingers: true},
 			{name: "a full queue", maxCount: 10},
 			{name: "a full queue, and a slow client", maxCount: 10, lingers: true},
+			{name: "a full queue far away, and a slow client", maxCount: 10, lingers: true, delay: 150 * time.Millisecond},
 			{name: "a full queue, and a client that has left", maxCount: 10, closes: true},
 		} {
 			if kind == Named && tt.maxCount == 10 { // its credit ends when the queue is full
@@ -49,6 +51,7 @@ func TestStopStoresPresettledMessagesAtAnEdgeRouter(t *testing.T) {
 			Simulated(t, fmt.Sprint(kind, " sender, ", tt.name), func(t *Simulation) {
 				hub, site := startHubAndSite(t, tt.maxCount, joinHub)
 				c, p := dialLeaver(t, hub.Clients), hub.Process.(*SimProcess)
+				t.SlowDown(site, tt.delay)
 				if tt.lingers {
 					c.linger(hub)
 				}
@@ -87,10 +90,18 @@ func TestWhenAStopKeepsAnEdgeRouter(t *testing.T) {
 	}{
 		{"one uplink", "q", joinHub, true},
 		{"a sender to another queue", "work", joinHub, false},
+		{"a connector to a broker", "q", func(hub, site *Router) {
+			site.Sections = append(site.Sections, BrokerConnector("external", 1, nil))
+			site.Join(hub)
+		}, true},
 		{"a second connector", "q", func(hub, site *Router) { site.Join(hub).ConnectTo(1) }, false},
 		{"alternateUrls", "q", func(hub, site *Router) {
 			port := hub.Listen(Attributes{"role": "edge"})
 			site.Sections = append(site.Sections, Section("connector", Attributes{"host": "127.0.0.1", "port": port, "role": "edge", "alternateUrls": elsewhere}))
+		}, false},
+		{"a listener that a cluster announces", "q", func(hub, site *Router) {
+			site.ConnectTo(hub.Listen(Attributes{"name": "edges", "role": "edge"}))
+			FormCluster([]*Router{hub}, Attributes{"announce": "edges"})
 		}, false},
 		{"failoverUrls", "q", func(hub, site *Router) {
 			site.ConnectTo(hub.Listen(Attributes{"role": "edge", "failoverUrls": elsewhere}))
@@ -141,6 +152,32 @@ func TestClosedSenderKeepsAnEdgeRouterForALimitedTime(t *testing.T) {
 			if failed := strings.Contains(strings.Join(p.Log(), "\n"), "Drain failed"); failed != (quota < 100*50_000) {
 				t.Errorf("the drain has failed: %v", failed)
 			}
+		})
+	}
+}
+
+// CFG A28e: a queue keeps its limit while the sender is open, and also when an edge router is only asked to reconnect.
+func TestKeptEdgeRouterIsNotOverfilledEarly(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []string{"SIGTERM", "reconnect"} {
+		Simulated(t, cause, func(t *Simulation) {
+			hub, site := startHubAndSite(t, 10, func(hub, site *Router) { site.ConnectTo(hub.Listen(Attributes{"name": "edges", "role": "edge"})) })
+			c, p := dialLeaver(t, hub.Clients), hub.Process.(*SimProcess)
+			c.linger(hub)
+			out := c.Sender(Anonymous, "q")
+			for _, m := range Numbered(50) {
+				out.Send(m, Presettled)
+			}
+			time.Sleep(time.Second)
+			if cause == "SIGTERM" {
+				go p.Terminate(t)
+				defer func() { <-p.Ended }()
+			} else {
+				c.Conn.Close()
+				hub.Agent(t).MustCreate("reconnect", "all", Attributes{"listener": "edges"})
+			}
+			time.Sleep(2 * time.Second)
+			site.Agent(t).Await("queue", "q", Attributes{"msgDepth": 10})
 		})
 	}
 }
