@@ -140,7 +140,7 @@ func (c *Conn) isSoleUplink() bool {
 
 // flushOwnSenders lets the messages of closed senders overfill the queues behind a connection of a
 // stopping router. It reports whether senders to those queues remain: closed ones whose messages the
-// router holds, or those of clients that have yet to leave (CFG A28e).
+// router owns, or those of clients that have yet to leave (CFG A28e).
 func (c *Conn) flushOwnSenders() (remain bool) {
 	var senders []*queueBinding
 	c.lock().forEachLink(func(l *link) {
@@ -150,11 +150,12 @@ func (c *Conn) flushOwnSenders() (remain bool) {
 	})
 	c.unlock()
 	for _, qb := range senders {
-		if qb.flushing {
+		hasLeftMessages := qb.flushing && qb.ownsMessages()
+		if hasLeftMessages {
 			qb.askToOverfill()
 		}
 		willLeave := !qb.isClosed() && qb.client.conn.opts.Incoming && qb.client.conn.servesClients()
-		remain = remain || qb.flushing || willLeave
+		remain = remain || hasLeftMessages || willLeave
 	}
 	return remain
 }

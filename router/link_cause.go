@@ -43,8 +43,11 @@ func (lc *lockedConn) isDismissed() bool {
 }
 
 // leftInOrder reports whether a client has closed the link without an error, and so will not send
-// its messages again.
-func (in *inLink) leftInOrder() bool { return in.cause == clientrule.Closed && !in.isFromBroker() }
+// its messages again. A client that only answers the router's close reconnects, and does resend.
+func (in *inLink) leftInOrder() bool {
+	wasSentAway := in.conn.servesClients() && in.conn.closedForReconnect.Load()
+	return in.cause == clientrule.Closed && !in.isFromBroker() && !wasSentAway
+}
 
 // abandonedOutcome returns the outcome of a queue's message that is unsettled when its consumer's
 // link ends, or nil if its transaction or broker decides.

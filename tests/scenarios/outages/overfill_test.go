@@ -1,9 +1,11 @@
 package outages
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -109,4 +111,35 @@ func TestUnrestrictedEdgeRouterOverfills(t *testing.T) {
 		edge.Process.(*SimProcess).Terminate(t)
 		hub.Agent(t).Await("queue", "q", Attributes{"msgDepth": 100})
 	})
+}
+
+// CFG A28c: the answer to the router's close is no orderly close. The client resends its durable message, but not the other one.
+func TestStopOverfillsOnlyWhatTheClientDoesNotResend(t *testing.T) {
+	t.Parallel()
+	for _, place := range []string{"interior", "edge"} {
+		for _, durable := range []bool{true, false} {
+			Simulated(t, fmt.Sprint(place, ", durable ", durable), func(t *Simulation) {
+				queue := Section("queue", Attributes{"name": "q", "maxCount": 1})
+				access, host := Interior(t, "access"), Interior(t, "host", queue)
+				if place == "edge" {
+					host = Edge(t, "host", queue)
+				}
+				Start(access, host.Join(access))
+				access.AwaitOnline(host)
+				c, p := leaver{Session: DialAs(t, access.Clients, QpidJMS).Session()}, access.Process.(*SimProcess)
+				out, waiting, want := c.Sender(Anonymous, "q"), Text("waits"), 2
+				if durable {
+					waiting, want = Durable("waits"), 1
+				}
+				out.Put(Durable("fills the queue"))
+				out.Send(waiting)
+				go p.Terminate(t)
+				c.awaitClose()
+				c.Conn.Do(func() { c.Conn.Write(0, &amqp.Close{}) })
+				<-p.Ended
+				time.Sleep(time.Second)
+				host.Agent(t).Await("queue", "q", Attributes{"msgDepth": want})
+			})
+		}
+	}
 }
