@@ -43,10 +43,12 @@ func (lc *lockedConn) isDismissed() bool {
 }
 
 // leftInOrder reports whether a client has closed the link without an error, and so will not send
-// its messages again. A client that only answers the router's close reconnects, and does resend.
+// its messages again. A close that may only answer the router's own does not count (CFG A28c). The
+// caller holds the connection's lock.
 func (in *inLink) leftInOrder() bool {
-	wasSentAway := in.conn.servesClients() && in.conn.closedForReconnect.Load()
-	return in.cause == clientrule.Closed && !in.isFromBroker() && !wasSentAway
+	c := in.conn
+	mayBeAnswer := c.servesClients() && c.closedForReconnect.Load() && !c.remote.Load().traits.LeavesWithoutClose(c.locked.eng.Remote)
+	return in.cause == clientrule.Closed && !in.isFromBroker() && !mayBeAnswer
 }
 
 // abandonedOutcome returns the outcome of a queue's message that is unsettled when its consumer's

@@ -113,12 +113,20 @@ func TestUnrestrictedEdgeRouterOverfills(t *testing.T) {
 	})
 }
 
-// CFG A28c: the answer to the router's close is no orderly close. The client resends its durable message, but not the other one.
+// CFG A28c: the close of Qpid JMS only answers the router's, and it then resends its durable message. Proton's close is its own decision.
 func TestStopOverfillsOnlyWhatTheClientDoesNotResend(t *testing.T) {
 	t.Parallel()
 	for _, place := range []string{"interior", "edge"} {
-		for _, durable := range []bool{true, false} {
-			Simulated(t, fmt.Sprint(place, ", durable ", durable), func(t *Simulation) {
+		for _, tt := range []struct {
+			name, container string
+			waiting         *amqp.Message
+			depth           int
+		}{
+			{"a durable message of Qpid JMS", QpidJMS, Durable("waits"), 1},
+			{"a non-durable message of Qpid JMS", QpidJMS, Text("waits"), 2},
+			{"a durable message of Proton", "proton", Durable("waits"), 2},
+		} {
+			Simulated(t, fmt.Sprint(place, ", ", tt.name), func(t *Simulation) {
 				queue := Section("queue", Attributes{"name": "q", "maxCount": 1})
 				access, host := Interior(t, "access"), Interior(t, "host", queue)
 				if place == "edge" {
@@ -126,19 +134,19 @@ func TestStopOverfillsOnlyWhatTheClientDoesNotResend(t *testing.T) {
 				}
 				Start(access, host.Join(access))
 				access.AwaitOnline(host)
-				c, p := leaver{Session: DialAs(t, access.Clients, QpidJMS).Session()}, access.Process.(*SimProcess)
-				out, waiting, want := c.Sender(Anonymous, "q"), Text("waits"), 2
-				if durable {
-					waiting, want = Durable("waits"), 1
-				}
+				s, p := DialAs(t, access.Clients, tt.container, AsProton).Session(), access.Process.(*SimProcess)
+				out := s.Sender(Anonymous, "q")
 				out.Put(Durable("fills the queue"))
-				out.Send(waiting)
-				go p.Terminate(t)
-				c.awaitClose()
-				c.Conn.Do(func() { c.Conn.Write(0, &amqp.Close{}) })
+				out.Send(tt.waiting)
+				time.Sleep(time.Second)
+				s.Conn.Batch(func() { // the client's close leaves only after the router's
+					go p.Terminate(t)
+					s.Conn.Do(func() { s.Conn.Write(0, &amqp.Close{}) })
+					leaver{Session: s}.awaitClose()
+				})
 				<-p.Ended
 				time.Sleep(time.Second)
-				host.Agent(t).Await("queue", "q", Attributes{"msgDepth": want})
+				host.Agent(t).Await("queue", "q", Attributes{"msgDepth": tt.depth})
 			})
 		}
 	}
