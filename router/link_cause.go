@@ -43,8 +43,8 @@ func (lc *lockedConn) isDismissed() bool {
 }
 
 // leftInOrder reports whether a client has closed the link without an error, and so will not send
-// its messages again. A close that may only answer the router's own does not count (CFG A28c). The
-// caller holds the connection's lock.
+// its messages again. A close that may only answer the close frame of a drain does not count
+// (CFG A28c). The caller holds the connection's lock.
 func (in *inLink) leftInOrder() bool {
 	c := in.conn
 	mayBeAnswer := c.servesClients() && c.closedForReconnect.Load() && !c.remote.Load().traits.LeavesWithoutClose(c.locked.eng.Remote)
