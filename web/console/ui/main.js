@@ -86,8 +86,9 @@ const themes = { auto: "light dark", light: "light", dark: "dark" };
 function useTheme() {
   const [theme, setTheme] = useState(localStorage.theme ?? "auto");
   document.documentElement.style.colorScheme = themes[theme] ?? themes.auto;
-  const next = { auto: "dark", dark: "light", light: "auto" }[theme] ?? "auto";
-  return [theme, () => ((localStorage.theme = next), setTheme(next))];
+  // The key listener may date from an earlier render, so the next theme must follow from the current state.
+  const next = (current) => ({ auto: "dark", dark: "light", light: "auto" })[current] ?? "auto";
+  return [theme, () => setTheme((current) => (localStorage.theme = next(current)))];
 }
 
 function App() {
