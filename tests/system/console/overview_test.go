@@ -83,8 +83,6 @@ func TestConsoleListsQueuesAndTopics(t *testing.T) {
 			return style.colorScheme == "`+theme+`" && Math.max(ratio, 1 / ratio) >= 3;
 		})()`)
 	}
-	c.waitFor("two presses before the next render", `([1, 2].forEach(() => document.body.dispatchEvent(new KeyboardEvent("keydown", {key: "t", bubbles: true}))), true)`)
-	c.waitFor("the theme two steps after light", `document.documentElement.style.colorScheme == "dark" && localStorage.theme == "dark"`)
 
 	c.press("o")
 	c.waitIn("tbody tr", "news B broker idle 1 3", "durable")

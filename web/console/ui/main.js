@@ -102,7 +102,7 @@ function App() {
   function escape(e) {
     const now = read();
     const open = ["entity", "client", "subscription", "queue", "address", now.page === "network" && "router", "filter"].find((name) => name && now[name] != null);
-    if (help) return; // it closes by itself
+    if (document.querySelector("dialog[open]")) return; // the list of shortcuts closes by itself
     if (e.target === search.current) go({ ...now, filter: undefined });
     if (/^(INPUT|SELECT|TEXTAREA)$/.test(e.target.tagName)) return e.target.blur();
     if (open) go({ ...now, [open]: undefined });

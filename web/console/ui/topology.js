@@ -193,8 +193,10 @@ export function Topology({ network, selected, path, select }) {
   const svg = useRef(null);
 
   function zoom(factor, fx = 0.5, fy = 0.5) {
-    const [x, y, w, h] = box;
-    setView([x + w * fx * (1 - factor), y + h * fy * (1 - factor), w * factor, h * factor]);
+    setView((current) => {
+      const [x, y, w, h] = current ?? home;
+      return [x + w * fx * (1 - factor), y + h * fy * (1 - factor), w * factor, h * factor];
+    });
   }
   useEffect(() => {
     const el = svg.current;
