@@ -59,11 +59,11 @@ func median(values []int) int { return slices.Sorted(slices.Values(values))[len(
 // WholeDay takes the place of the name of a day's last step.
 const WholeDay = ""
 
-// Compare returns the figures that a change has made worse, up to a last step. Each call of runDays runs one day before the change and one
+// Compare returns the figures that a change has made worse. Each call of runDays runs one day before the change and one
 // after it. While a figure looks worse, Compare repeats the day up to that figure's step, because an earlier step may be the cause.
-func Compare(last string, runDays func(last string) (before, after Result)) (worse []Regression) {
+func Compare(runDays func(last string) (before, after Result)) (worse []Regression) {
 	var before, after []Result
-	lastOrder := math.MaxInt
+	last, lastOrder := WholeDay, math.MaxInt
 	for range MostDays {
 		b, a := runDays(last)
 		before = append(before, b)

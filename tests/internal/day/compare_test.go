@@ -38,7 +38,7 @@ func TestCompare(t *testing.T) {
 			}
 			return Result{}
 		}
-		worse := Compare(WholeDay, func(string) (Result, Result) {
+		worse := Compare(func(string) (Result, Result) {
 			days++
 			return resultOf(tt.before), resultOf(tt.after)
 		})
@@ -50,7 +50,7 @@ func TestCompare(t *testing.T) {
 
 func TestDayIsRepeatedUpToTheLastStepThatLooksWorse(t *testing.T) {
 	var asked []string
-	worse := Compare(WholeDay, func(last string) (Result, Result) {
+	worse := Compare(func(last string) (Result, Result) {
 		asked = append(asked, last)
 		switch len(asked) {
 		case 1:

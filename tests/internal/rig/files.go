@@ -35,12 +35,7 @@ func FencedBlocks(text, language string) []string {
 // these replacements are added to ports.
 func CopyExample(t testing.TB, name string, ports map[string]string) string {
 	t.Helper()
-	return CopyExampleFrom(t, filepath.Join(Root(), "examples", name), ports)
-}
-
-// CopyExampleFrom is [CopyExample] for the example in any directory.
-func CopyExampleFrom(t testing.TB, example string, ports map[string]string) string {
-	t.Helper()
+	example := filepath.Join(Root(), "examples", name)
 	if ports == nil {
 		ports = map[string]string{}
 	}
