@@ -62,8 +62,7 @@ func TestChartAccessValues(t *testing.T) {
 		{"tokenIssuer: {issuer: 'https://a', audience: [b, 'c#']}", "tokenIssuer tokens", "audience", "b,c#"},
 		{"tokenIssuer: {issuer: 'https://a', audience: b, issuerAliases: [c, d]}", "tokenIssuer tokens", "issuerAliases", "c d"},
 		{"console: {enabled: true}", "listener console", "host", "127.0.0.1"},
-		{"tls: {secretName: t}", "sslProfile clients-tls", "protocols", "<nil>"}, // as in 0.3.0
-		{"tls: {secretName: t}\n" + chartIssuer, "sslProfile clients-tls", "protocols", "TLSv1.2 TLSv1.3"},
+		{"tls: {secretName: t}", "sslProfile clients-tls", "protocols", "TLSv1.2 TLSv1.3"},
 		{"tls: {secretName: t, protocols: TLSv1.3}", "sslProfile clients-tls", "protocols", "TLSv1.3"},
 	} {
 		all, err := renderChart(t, tt.values)
