@@ -5,6 +5,7 @@ package packages
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -18,23 +19,27 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// previousRelease has no broker links. It relays them as routed links, and does not pass on revoked credit.
-const previousRelease = "7557758"
+// dispatchVariable is the environment variable that names the qdrouterd of Qpid Dispatch 1.19.
+const dispatchVariable = "QPID_DISPATCH_ROUTER"
 
-// A drain is invisible to the clients of a queue while a router of the previous release is on their path, as during an upgrade.
-func TestDrainWithAnOlderRouter(t *testing.T) {
-	dir := t.TempDir()
-	localMachine(t).compiling().run(fmt.Sprintf("git archive %s | tar -x -C %s; cd %[2]s; go build -buildvcs=false -o bin/ ./cmd/qdrouterd", previousRelease, dir))
+// A drain is invisible to the clients of a queue while a Dispatch router is on their path, as
+// during a migration. Dispatch has no broker links. It relays them as routed links, and does not
+// pass on revoked credit.
+func TestDrainWithADispatchRouter(t *testing.T) {
+	program := os.Getenv(dispatchVariable)
+	if program == "" {
+		t.Skip("set " + dispatchVariable + ` to the qdrouterd of Qpid Dispatch 1.19, and run "make test-dispatch"`)
+	}
 	const queue = "queue {\n name: orders\n}\n"
 	broker := func(t *testing.T) string { return "broker {\n name: b\n dataDir: " + t.TempDir() + "\n}\n" + queue }
-	older := func(t *testing.T, links ...string) *node { return startNode(t, dir+"/bin/qdrouterd", "older", links) }
+	dispatch := func(t *testing.T, links ...string) *node { return startNode(t, program, "dispatch", "", links) }
 	current := func(t *testing.T, id string, sections ...string) *node {
-		return startNode(t, rig.Root()+"/dist/bin/qdrouterd", id, sections)
+		return startNode(t, rig.Program("qdrouterd"), id, "drainOnSigterm: yes\n drainTimeoutSeconds: 15", sections)
 	}
 
 	t.Run("between the draining router and the queue", func(t *testing.T) {
 		host := current(t, "host", broker(t))
-		old := older(t, host.connector(1))
+		old := dispatch(t, host.connector(1))
 		draining := current(t, "draining", old.connector(1))
 		access := current(t, "access", draining.connector(1), old.connector(10))
 		access.waitCost(t, "host", 3)
@@ -43,13 +48,13 @@ func TestDrainWithAnOlderRouter(t *testing.T) {
 	t.Run("between the clients and the draining router", func(t *testing.T) {
 		host := current(t, "host", broker(t))
 		draining := current(t, "draining", host.connector(1))
-		old := older(t, draining.connector(1), host.connector(10))
+		old := dispatch(t, draining.connector(1), host.connector(10))
 		access := current(t, "access", old.connector(1))
 		access.waitCost(t, "host", 3)
 		checkDrain(t, access, draining)
 	})
 	t.Run("between the clients and a draining leader", func(t *testing.T) {
-		old := older(t)
+		old := dispatch(t)
 		access := current(t, "access", old.connector(1))
 		cluster := fmt.Sprintf("brokerCluster {\n name: c\n electionTimeout: 2000\n members: A=127.0.0.1:%d,B=127.0.0.1:%d,C=127.0.0.1:%d\n}\n",
 			freeport.Get(t), freeport.Get(t), freeport.Get(t))
@@ -76,14 +81,14 @@ type node struct {
 	port int // for other routers
 }
 
-func startNode(t *testing.T, program, id string, sections []string) *node {
-	settings := "helloMaxAgeSeconds: 20" // a busy machine must not look like a lost neighbour
-	if id != "older" {
-		settings += "\n drainOnSigterm: yes\n drainTimeoutSeconds: 15"
-	}
+func startNode(t *testing.T, program, id, settings string, sections []string) *node {
+	settings += "\n helloMaxAgeSeconds: 20" // a busy machine must not look like a lost neighbour
 	path := t.TempDir() + "/router.conf"
-	writeFile(t, path, fmt.Appendf(nil, "router {\n mode: interior\n id: %s\n %s\n}\n%s%s%s", id, settings,
-		rig.ListenerSection("clients", "normal"), rig.ListenerSection("routers", "inter-router"), strings.Join(sections, "")))
+	text := fmt.Appendf(nil, "router {\n mode: interior\n id: %s\n %s\n}\n%s%s%s", id, settings,
+		rig.ListenerSection("clients", "normal"), rig.ListenerSection("routers", "inter-router"), strings.Join(sections, ""))
+	if err := os.WriteFile(path, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	r := rig.Run(t, exec.Command(program, "-c", path))
 	return &node{r, r.Port(t, "routers")}
 }
@@ -107,8 +112,7 @@ func (n *node) waitCost(t *testing.T, id string, cost int64) {
 // received without a failed delivery, and the drain must finish within its time limit.
 func checkDrain(t *testing.T, access, draining *node) {
 	rig.Eventually(t, time.Minute, func() bool { // a sender has credit without a consumer only when its router knows the queue
-		_, err := localMachine(t).try("dist/bin/qdmanage -t 2 -b " + access.Addr(t) + " send orders probe")
-		return err == nil
+		return exec.Command(rig.Program("qdmanage"), "-t", "2", "-b", access.Addr(t), "send", "orders", "probe").Run() == nil
 	}, func() string { return "the queue is not reachable" })
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
