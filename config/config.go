@@ -49,7 +49,7 @@ type WarningKind string
 // The kinds of warnings.
 const (
 	LikelyMistake  WarningKind = ""
-	Deprecation    WarningKind = "deprecation"     // a name of an older release
+	Deprecation    WarningKind = "deprecation"     // a name of an earlier release of Dispatch
 	SkippedSection WarningKind = "skipped section" // the configuration lacks the section (CFG D1)
 )
 

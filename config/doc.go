@@ -23,8 +23,8 @@
 // section or to a list of them. The order within each list is kept, and the
 // lists follow the order of their keys.
 //
-// After parsing, all formats are handled alike: names from older releases are
-// translated (CFG B30, B31), values are converted to the types of the schema
+// After parsing, all formats are handled alike: earlier names of Dispatch are
+// translated or refused (CFG B30, B31), values are converted to the types of the schema
 // (CFG B18 to B25), and the rules that span entities are checked (CFG B26 to
 // B29). All problems in a file are reported in one error, each with
 // its file, line, section and attribute.

@@ -177,7 +177,7 @@ func (l *loader) parseSections(file string, format Format, data []byte) (section
 	return sections, complete
 }
 
-// translateSections replaces obsolete names.
+// translateSections replaces or refuses obsolete names.
 func (l *loader) translateSections(file string, sections []*section) []*section {
 	t := translate(sections)
 	l.addLineWarnings(file, t.warnings...)

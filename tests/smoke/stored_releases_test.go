@@ -17,7 +17,7 @@ import (
 // storedFeatures. TestWriteStoredFixtures describes how they are written.
 type storedFixture struct {
 	release int    // N of 0.N.0
-	kind    string // one of fixtureKinds
+	kind    string // one of fixtureKinds, or "follower"
 }
 
 const (

@@ -38,6 +38,9 @@ func TestWriteStoredFixtures(t *testing.T) {
 	for _, kind := range fixtureKinds {
 		t.Run(kind, func(t *testing.T) { storedFixture{*writingRelease, kind}.write(t) })
 	}
+	if *writingRelease == 5 {
+		t.Run("follower", writeFollowerFixture)
+	}
 }
 
 func (f storedFixture) write(t *testing.T) {
