@@ -12,8 +12,8 @@ import (
 type FindQueue func(address string) *queue.Definition
 
 // CheckDiscardLoops checks whether the deadLetterAddress or expiryAddress of the queue or topic d leads back to it. t is its entity
-// type. A loop is only a warning if earlier releases accepted it. They had neither topics nor a TTL on queues, so a topic that
-// names itself, and an expiry loop in which every queue sets a TTL, are errors.
+// type. A topic that names itself, and an expiry loop in which every queue sets a TTL, are errors. Other loops are only
+// warnings, because stored definitions may have them.
 func CheckDiscardLoops(t *EntityType, d *queue.Definition, find FindQueue) (warnings []*AttrError, err *AttrError) {
 	for _, attr := range []string{"deadLetterAddress", "expiryAddress"} {
 		loop := discardLoop(d, attr, find)

@@ -206,7 +206,7 @@ var queueSettings = []Attribute{
 	{Name: "maxDeliveryAttempts", Type: Integer, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "number of failed deliveries after which a message is moved to deadLetterAddress. 0 means no limit. A delivery fails when it is modified with delivery-failed, rolled back, or unsettled when its link is lost or closed with an error; an orderly close does not count. For releases, see countReleases"},
 	{Name: "countReleases", Type: Enum, Enum: releaseRules, Wire: "string", Default: "auto", Create: true, Update: true,
-		Description: "whether it is a failed delivery when a consumer releases a message that it has released before. auto: only with a deadLetterAddress, so that a release never drops a message; never: no, and the message gets no redeliveryDelay; always: yes, even if the message is then dropped"},
+		Description: "effect of a consumer's repeated release of a message. auto: the message gets the redeliveryDelay, and counts as a failed delivery only with a deadLetterAddress, so a release never drops it; never: no delay and no failed delivery; always: both, even if the message is then dropped"},
 	{Name: "ackTimeout", Type: Integer, Unit: Milliseconds, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "time within which a consumer must settle or commit its oldest message, in milliseconds. Waiting in the prefetch does not count. A consumer that exceeds it is detached, and its messages return to the queue. 0 means no limit"},
 	{Name: "redeliveryDelay", Type: Integer, Unit: Milliseconds, Wire: "long", Default: int64(0), Create: true, Update: true,

@@ -106,7 +106,7 @@ var routerTypes = []EntityType{
 			{Name: "messageMemory", Type: String, Create: true, New: true,
 				Description: "memory limit for buffered messages, in bytes or with a suffix (512M, 2G). Defaults to a quarter of the memory available to the process, up to 512M"},
 			{Name: "queuePlacement", Type: Enum, Enum: []string{"auto", "local"}, Default: "auto", Create: true, New: true,
-				Description: "where a router without a dataDir creates a queue or topic whose request names neither a broker nor durable. auto: at a broker with a dataDir if the network has one, which the clients of an edge router reach only through the uplink; local: in memory at this router, as before release 0.4.0. A reload applies it to later requests"},
+				Description: "where a router without a dataDir creates a queue or topic whose request names neither a broker nor durable. auto: at a broker with a dataDir if the network has one, which the clients of an edge router reach only through the uplink; local: in memory at this router. A reload applies it to later requests"},
 			{Name: "drainOnSigterm", Type: Boolean, Create: true, New: true,
 				Description: "whether SIGTERM drains the router before it exits, as the operation DRAIN does. If not set, it drains for up to 8 seconds in a network with queues or topics. If false, or on a second signal, it stops at once"},
 			{Name: "drainTimeoutSeconds", Type: Integer, Create: true, New: true,

@@ -110,7 +110,7 @@ var routingTypes = []EntityType{
 				Wire: "string", Nullable: true, New: true,
 				Description: "why clients share one link to the broker. address: it is multicast, or not a single waypoint; product: the peer needs mode queue; " +
 					"topic: the node is a topic or stream; node: its kind is unknown; limit: the broker allows no more links; " +
-					"network: an interior router is older, or something else serves the address too; clients: some of them cannot have private links"},
+					"network: an interior router runs Qpid Dispatch, or something else serves the address too; clients: some of them cannot have private links"},
 			{Name: "privateLinks", Type: Integer, Wire: "ulong", New: true,
 				Description: "number of links that clients have to the broker through this autolink"},
 		},
