@@ -1,8 +1,11 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,12 +39,20 @@ func TestDocumentsAreUpToDate(t *testing.T) {
 	}
 }
 
+// An attribute has a row on its type's page, or that page names it and links to the page with the row.
 func TestEveryAttributeHasARow(t *testing.T) {
 	pages := referencePages()
+	reference := regexp.MustCompile(`(?m)^It also has these \[.*\]\((.*)#attributes\): (.*)$`)
 	for _, typ := range config.Types() {
 		page := pages["docs/reference/"+pageName(typ)]
 		for _, a := range typ.AllAttributes() {
-			if strings.Count(page, "\n| `"+a.Name+"` |") < 1 {
+			described := page
+			for _, m := range reference.FindAllStringSubmatch(page, -1) {
+				if strings.Contains(m[2], "`"+a.Name+"`") {
+					described = pages["docs/reference/"+m[1]]
+				}
+			}
+			if !strings.Contains(described, "\n| `"+a.Name+"` | "+typeText(a)+" | "+defaultText(a)+" |") {
 				t.Errorf("%s: no row for %s", pageName(typ), a.Name)
 			}
 		}
@@ -49,6 +60,18 @@ func TestEveryAttributeHasARow(t *testing.T) {
 			if strings.HasPrefix(line, "|") && strings.Count(line, "|")-strings.Count(line, `\|`) != 8 &&
 				strings.Count(line, "|")-strings.Count(line, `\|`) != 4 {
 				t.Errorf("%s: a row has a different width: %s", pageName(typ), line)
+			}
+		}
+	}
+}
+
+func TestSharedSettingsAreDescribedOnce(t *testing.T) {
+	reference := strings.Join(slices.Collect(maps.Values(referencePages())), "")
+	for entityType, name := range map[string]string{"queue": "maxCount", "topic": "slowSubscriberPolicy"} {
+		description := config.TypeByName(entityType).Attribute(name).Description
+		for where, text := range map[string]string{"the reference": reference, "the man page": confPage()} {
+			if n := strings.Count(text, description[1:40]); n != 1 {
+				t.Errorf("%s describes %s %d times, want once", where, name, n)
 			}
 		}
 	}

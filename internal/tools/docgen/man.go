@@ -245,10 +245,14 @@ qdrouterd --check validates the file without starting the router.`)
 			text += " Not a section: it is the value of an entry in a vhost's groups map."
 		}
 		r.paragraph(text)
-		for _, a := range t.AllAttributes() {
+		own, shared := splitShared(t, t.AllAttributes())
+		for _, a := range own {
 			if isSetting(t, a) {
 				r.item(a.Name, attributeText(a))
 			}
+		}
+		for _, s := range shared {
+			r.paragraph(fmt.Sprintf("It also has these settings of the section %s: %s.", s.origin.ShortName(), strings.Join(s.names(), ", ")))
 		}
 	}
 	seeAlso(r, "qdrouterd(8)", "qdmanage(8)")

@@ -100,9 +100,16 @@ func entityPage(t *config.EntityType) string {
 	if len(t.Columns) == 0 {
 		attributes = slices.Concat(attributes, t.Unlisted)
 	}
+	attributes, shared := splitShared(t, attributes)
 	for _, a := range attributes {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s | %s |\n",
 			a.Name, typeText(a), defaultText(a), yesNo(a.Required || a.Name == "name" && config.NameRequired(t)), yesNo(a.Create), liveChange(t, a), escapeCell(describeAttribute(a))+deprecationNote(a))
+	}
+	for _, s := range shared {
+		fmt.Fprintf(&b, "\nIt also has these [settings of a %s](%s#attributes): `%s`.\n", s.origin.ShortName(), pageName(s.origin), strings.Join(s.names(), "`, `"))
+	}
+	if shared != nil && !t.Allows("UPDATE") {
+		b.WriteString("\nHere, the live change of all those settings is *recreate*.\n")
 	}
 	b.WriteString(`
 *at CREATE*: the attribute may be set when the entity is created. *live change*: *yes* means by UPDATE; *recreate* means by
