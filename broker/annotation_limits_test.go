@@ -64,7 +64,7 @@ func (r *routerPeer) enqueue(user, name string, count int, payload []byte) {
 func wantReturned(t *testing.T, b *broker.Broker, name string, count int) (size int) {
 	t.Helper()
 	until(t, "the messages to return with their delivery count", func() bool {
-		messages, _ := b.Browse(name, 0, -1)
+		messages, _ := b.FirstMessages(name, 0, -1)
 		returned := 0
 		size = 0
 		for _, m := range messages {
@@ -136,7 +136,7 @@ func TestAnnotationsOfAMessageAreBounded(t *testing.T) {
 		}
 	}
 	r.conclude("q", 1, annotated("a", 0))
-	got, _ := b.Browse("q", 0, 1)
+	got, _ := b.FirstMessages("q", 0, 1)
 	if m := got[0]; m.DeliveryCount != 7 || len(m.Annotations)/15_000 != 3 || cap(m.Annotations) > 55_000 || droppedAnnotations(b, "q") != 1 {
 		t.Errorf("the delivery count is %d, with %d bytes of annotations in a buffer of %d", m.DeliveryCount, len(m.Annotations), cap(m.Annotations))
 	}
@@ -206,7 +206,7 @@ func TestMoveRespectsTheAnnotationAllowance(t *testing.T) {
 	b, r := startWithLimits(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: "q", Waypoint: true}, queue.Definition{Name: "small", MaxSize: 100_000})
 	r.enqueue("sender", "q", 10, message("m"))
 	r.conclude("q", 10, annotated("x-opt-note", 10_000))
-	if moved, err := b.Move("q", "small", 0); moved != 2 || err == nil || !strings.Contains(err.Error(), "25000 bytes") || depth(b, "q") != 8 {
+	if moved, err := b.MoveSelected("", "q", "small", broker.Selection{}, 0); moved != 2 || err == nil || !strings.Contains(err.Error(), "25000 bytes") || depth(b, "q") != 8 {
 		t.Errorf("%d messages are moved and %d stay, with the error %v", moved, depth(b, "q"), err)
 	}
 }

@@ -34,7 +34,7 @@ func newIncompleteCluster(t *testing.T, damaged ...string) *testCluster {
 	f.put(&amqp.Message{Body: "find-me!" + strings.Repeat("y", 3000)})
 	q, _ := f.leader().Queue("q")
 	q.Definition.Lifetime = queue.WithoutLinksOrMessages // a leader that lacks the message must not delete the queue
-	mustSucceed(t, f.leader().Update(q.Definition))
+	mustSucceed(t, f.leader().UpdateFor("", q.Definition))
 	f.awaitEqualDigests()
 	for id := range f.all {
 		f.stop(id)

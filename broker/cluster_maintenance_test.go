@@ -35,7 +35,7 @@ func TestAnEmptyMemberDoesNotElectARemovedOne(t *testing.T) {
 		f.sendOne(l, 1)
 		f.awaitState("n3", cluster.Ready, cluster.Active)
 		f.stop("n3")
-		until(t, "the removal", func() bool { f.all["n1"].Remove("n3"); return len(f.all["n1"].Status().Members) == 2 })
+		until(t, "the removal", func() bool { f.all["n1"].As("").Remove("n3"); return len(f.all["n1"].Status().Members) == 2 })
 		f.known = slices.Delete(slices.Clone(f.peers), 2, 3)
 		f.start("n4")
 		f.awaitState("n4", cluster.Ready)
@@ -335,7 +335,7 @@ func TestTheLeadershipPassesToTheLesserDamage(t *testing.T) {
 				return false
 			}
 			b.Declare(queue.Definition{Name: "to", Durable: true})
-			b.Move("q", "to", 0)
+			b.MoveSelected("", "q", "to", broker.Selection{}, 0)
 			return depth(b, "q") == 0 && depth(b, "to") >= 60
 		})
 	})
@@ -400,7 +400,7 @@ func TestMessagesThatTheStoreLacksDoNotBlockTheQueue(t *testing.T) {
 		mustSucceed(t, s.Checkpoint())
 		hideMessages(t, dir, " 30.")
 		if moves {
-			go b.Move("q", "to", 60)
+			go b.MoveSelected("", "q", "to", broker.Selection{}, 60)
 		} else {
 			p.receiver(1, from("q"))
 			p.send(credit(1, 0, 100))

@@ -43,7 +43,7 @@ func TestRemoveBesideAFullDisk(t *testing.T) {
 			return (s.Full && s.State == cluster.Ready) || s.State == cluster.Failed // an election meanwhile makes it fail
 		})
 		until(t, "the refusal", func() bool {
-			err := f.all["n1"].Remove("n2")
+			err := f.all["n1"].As("").Remove("n2")
 			return err != nil && strings.Contains(err.Error(), "1 of 2")
 		})
 		if s := f.all["n1"].Status(); len(s.Members) != 3 {
@@ -64,7 +64,7 @@ func TestAddOfASilentMember(t *testing.T) {
 		f := newTestCluster(t, 1)
 		f.start()
 		until(t, "the reason", func() bool {
-			err := f.all["n1"].Add("n2", silent.Addr().String())
+			err := f.all["n1"].As("").Add("n2", silent.Addr().String())
 			return err != nil && strings.Contains(err.Error(), "n2 must be running at")
 		})
 	})

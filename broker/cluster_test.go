@@ -631,7 +631,7 @@ func TestAllStopLeavesEqualStores(t *testing.T) {
 		l := newLedger()
 		finish := f.startLightLoad(l)
 		f.awaitProgress(l)
-		if err := f.all[f.otherMember(f.awaitHealthy())].StopAll(); err != nil {
+		if err := f.all[f.otherMember(f.awaitHealthy())].As("").StopAll(); err != nil {
 			t.Fatal(err)
 		}
 		found := map[string]bool{}
@@ -782,7 +782,7 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 		if _, err := f.all["n1"].Recover(); err == nil {
 			t.Error("a second one is recovered")
 		}
-		if err := f.all["n3"].Add("n1", ""); err != nil {
+		if err := f.all["n3"].As("").Add("n1", ""); err != nil {
 			t.Fatal(err)
 		}
 		f.all["n2"].dir = t.TempDir()
@@ -963,7 +963,7 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 		if q, _ := b.Queue("q"); !q.FlowStopped || q.FlowStoppedCount != 1 {
 			t.Errorf("the queue has %+v, want it stopped for the first time", q.Stats)
 		}
-		list, err := b.Browse("q", 0, 10)
+		list, err := b.FirstMessages("q", 0, 10)
 		got := ""
 		for _, m := range list {
 			body, _ := text(t, m.Payload)
@@ -973,7 +973,7 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 			t.Errorf("the queue has %q, %v, want %q", got, err, want)
 		}
 		until(t, "a message to expire", func() bool { return depth(b, "brief") == 1 })
-		if list, err = b.Browse("brief", 0, 10); len(list) != 1 || list[0].Expires != list[0].Arrived+3_600_000 {
+		if list, err = b.FirstMessages("brief", 0, 10); len(list) != 1 || list[0].Expires != list[0].Arrived+3_600_000 {
 			t.Errorf("the message with a TTL of an hour is %+v, %v", list, err)
 		}
 	})
@@ -1002,7 +1002,7 @@ func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 			f.awaitState(leader, cluster.Stalled)
 			var b *broker.Broker
 			until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
-			list, err := b.Browse("q", 0, 10)
+			list, err := b.FirstMessages("q", 0, 10)
 			got := ""
 			for _, m := range list {
 				body, _ := text(t, m.Payload)

@@ -77,7 +77,7 @@ func TestDelayedMessagesWaitAcrossARestart(t *testing.T) {
 		t.Errorf("a message with a delay of 50 ms arrived after %d ms", passed)
 	}
 	p.expectDrained(2)
-	if n, err := b.Move("q", "other", 3); n != 3 || err != nil {
+	if n, err := b.MoveSelected("", "q", "other", broker.Selection{}, 3); n != 3 || err != nil {
 		t.Errorf("moved %d delayed messages, %v", n, err)
 	}
 	awaitScheduled(t, b, "other", 3)
@@ -122,7 +122,7 @@ func TestRedeliveryBacksOff(t *testing.T) {
 	enqueueAll(t, addr, "q", message("next"))
 	p.expectNext("next/0")
 	awaitScheduled(t, b, "q", 1)
-	list, err := b.Browse("q", 0, 1)
+	list, err := b.FirstMessages("q", 0, 1)
 	if err != nil || len(list) != 1 || list[0].Due() < before+hourMillis || list[0].Due() > time.Now().UnixMilli()+hourMillis {
 		t.Errorf("the queue has %+v, %v, want a message that is due in an hour", list, err)
 	}
@@ -194,7 +194,7 @@ func TestSingleActiveConsumer(t *testing.T) {
 	third := consumerWith(t, addr, 0)
 	third.expectDrained(0)
 	third.send(credit(0, 1, 1))
-	mustSucceed(t, b.Update(queue.Definition{Name: "q"}))
+	mustSucceed(t, b.UpdateFor("", queue.Definition{Name: "q"}))
 	third.expectNext("3/0")
 }
 

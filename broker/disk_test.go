@@ -92,8 +92,10 @@ func TestConsumerOutlastsAFullDisk(t *testing.T) {
 func TestRequestThatFailsTheStoreIsTakenBack(t *testing.T) {
 	was := queue.Definition{Name: "q", Durable: true}
 	for name, request := range map[string]func(*broker.Broker) error{
-		"create": func(b *broker.Broker) error { return b.Create(queue.Definition{Name: "new", Durable: true}) },
-		"update": func(b *broker.Broker) error { return b.Update(queue.Definition{Name: "q", Durable: true, MaxCount: 5}) },
+		"create": func(b *broker.Broker) error { return b.CreateFor("", queue.Definition{Name: "new", Durable: true}) },
+		"update": func(b *broker.Broker) error {
+			return b.UpdateFor("", queue.Definition{Name: "q", Durable: true, MaxCount: 5})
+		},
 	} {
 		var fails atomic.Bool
 		b, _ := start(t, broker.Options{Dir: t.TempDir(), Fault: func(store.Step) error {

@@ -33,7 +33,7 @@ func TestUnsetExpiryTimeMeansNone(t *testing.T) {
 	const unsetDotNetDate = -62135596800000
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	enqueueAll(t, addr, "q", expiringMessage(0, 0), expiringMessage(0, unsetDotNetDate), expiringMessage(3_600_000, 0))
-	list, err := b.Browse("q", 0, 10)
+	list, err := b.FirstMessages("q", 0, 10)
 	if err != nil || len(list) != 3 || list[0].Expires != 0 || list[1].Expires != 0 || list[2].Expires < time.Now().UnixMilli() {
 		t.Errorf("the queue has %+v, %v", list, err)
 	}
@@ -60,7 +60,7 @@ func TestDeadLettersAreDeliveredWithoutExpiry(t *testing.T) {
 			switch how {
 			case "moved back":
 				name = "q"
-				_, err := b.Move("dead", "q", 0)
+				_, err := b.MoveSelected("", "dead", "q", broker.Selection{}, 0)
 				mustSucceed(t, err)
 			case "restarted":
 				mustSucceed(t, b.Close())

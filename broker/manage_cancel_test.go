@@ -20,12 +20,12 @@ func TestRequestThatTheDiskDoesNotAnswerIsCancelled(t *testing.T) {
 		defer b.Close()
 		was := queue.Definition{Name: "q", Durable: true}
 		go func() { (<-s.held)(nil) }()
-		if err := b.Create(was); err != nil {
+		if err := b.CreateFor("", was); err != nil {
 			t.Fatal(err)
 		}
 		for _, err := range []error{
-			b.Update(queue.Definition{Name: "q", Durable: true, MaxCount: 5}),
-			b.Create(queue.Definition{Name: "new", Durable: true}),
+			b.UpdateFor("", queue.Definition{Name: "q", Durable: true, MaxCount: 5}),
+			b.CreateFor("", queue.Definition{Name: "new", Durable: true}),
 		} {
 			if err == nil || !strings.Contains(err.Error(), "cancelled") {
 				t.Errorf("got the error %v, want a cancellation", err)
@@ -52,7 +52,7 @@ func TestNewLastValueKeyIsNotCancelledOnceItRemovesMessages(t *testing.T) {
 		}
 		defer b.Close()
 		go func() { (<-s.held)(nil); (<-s.held)(nil) }()
-		if err := b.Create(queue.Definition{Name: "q", Durable: true}); err != nil {
+		if err := b.CreateFor("", queue.Definition{Name: "q", Durable: true}); err != nil {
 			t.Fatal(err)
 		}
 		payload := (&amqp.Message{ApplicationProperties: amqp.Map{{Key: "k", Value: "a"}}}).Append(nil)
@@ -65,7 +65,7 @@ func TestNewLastValueKeyIsNotCancelledOnceItRemovesMessages(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if err := b.Update(queue.Definition{Name: "q", Durable: true, LastValueKey: "k"}); !errors.Is(err, errDiskTimeout) {
+		if err := b.UpdateFor("", queue.Definition{Name: "q", Durable: true, LastValueKey: "k"}); !errors.Is(err, errDiskTimeout) {
 			t.Errorf("got the error %v, want %v", err, errDiskTimeout)
 		}
 		for len(s.held) > 0 {

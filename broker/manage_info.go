@@ -365,11 +365,6 @@ func (l List) Topics() (list []TopicInfo) {
 	return list
 }
 
-// Subscriptions returns all subscriptions, sorted by the names of their queues.
-func (b *Broker) Subscriptions() []SubscriptionInfo {
-	return b.List(KindSubscription, "").Subscriptions()
-}
-
 // Subscriptions returns the definition and statistics of each subscription in the list.
 func (l List) Subscriptions() (list []SubscriptionInfo) {
 	l.each(func(k *core, n *node) {

@@ -44,7 +44,8 @@ func (m *Browsed) Fingerprint() string {
 }
 
 // BrowseSelected calls f, without the lock, for each selected message in arrival order until f
-// returns false. Payloads are as in [Broker.Browse].
+// returns false. Payloads that are not in memory are read from the store, and stay nil if they are
+// damaged or were dequeued meanwhile.
 func (b *Broker) BrowseSelected(name string, s Selection, f func(*Browsed) (more bool)) error {
 	return b.scan(name, s, func(_ *node, found []Browsed) (bool, error) {
 		for i := range found {

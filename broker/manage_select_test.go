@@ -43,7 +43,7 @@ func TestSelectionEndsWithItsQueue(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	enqueueAll(t, addr, "q", message("old"))
 	err := b.BrowseSelected("q", broker.Selection{}, func(*broker.Browsed) bool {
-		if err := cmp.Or(b.Delete("q", false, false), b.Create(queue.Definition{Name: "q"})); err != nil {
+		if err := cmp.Or(b.Delete("q", false, false), b.CreateFor("", queue.Definition{Name: "q"})); err != nil {
 			t.Fatal(err)
 		}
 		return true

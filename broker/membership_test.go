@@ -37,24 +37,24 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 			t.Helper()
 			until(t, "the answer "+want, func() bool { return strings.Contains(fmt.Sprint(do()), want) })
 		}
-		answers("in a cluster; to resync it", func() error { return m.Add("n1", "") })
-		answers("give its host:port", func() error { return m.Add("n4", "") })
-		answers("<nil>", func() error { return m.Remove("n3") })
+		answers("in a cluster; to resync it", func() error { return m.As("").Add("n1", "") })
+		answers("give its host:port", func() error { return m.As("").Add("n4", "") })
+		answers("<nil>", func() error { return m.As("").Remove("n3") })
 		f.awaitState("n3", cluster.Removed)
-		answers("was itself removed from the cluster", func() error { return f.all["n3"].Remove("n4") })
+		answers("was itself removed from the cluster", func() error { return f.all["n3"].As("").Remove("n4") })
 		f.awaitProgress(l)
 		if got := m.Status().Members; !slices.Equal(got, []string{"n1", "n2"}) {
 			t.Errorf("the members are %v", got)
 		}
-		answers("is n3, not n4", func() error { return m.Add("n4", f.address("n3")) })
-		until(t, "n3 added", func() bool { m.Add("n3", ""); return len(m.Status().Members) == 3 })
+		answers("is n3, not n4", func() error { return m.As("").Add("n4", f.address("n3")) })
+		until(t, "n3 added", func() bool { m.As("").Add("n3", ""); return len(m.Status().Members) == 3 })
 		f.awaitHealthy()
 		if r, err := cluster.Inspect(filepath.Join(f.all["n3"].dir, "_cluster.bak.0001")); err != nil || r.Queues != 1 {
 			t.Errorf("the quarantined data is %v, %v", r, err)
 		}
 		f.stop("n2")
-		answers("n2 does not answer, and was not stopped", func() error { return m.Stop("n2") })
-		answers("1 of 2 members would be up", func() error { return m.Remove("n3") })
+		answers("n2 does not answer, and was not stopped", func() error { return m.As("").Stop("n2") })
+		answers("1 of 2 members would be up", func() error { return m.As("").Remove("n3") })
 		f.awaitProgress(l)
 		finish()
 		if n := l.refused.Load(); n > 0 {
@@ -331,12 +331,12 @@ func TestMajorityThatStoresNothing(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(f *testCluster, leader string){
 		"closed": func(f *testCluster, leader string) {
-			if err := f.all[leader].Remove("n9"); err == nil {
+			if err := f.all[leader].As("").Remove("n9"); err == nil {
 				f.t.Error("the members were changed")
 			}
 		},
 		"stopped": func(f *testCluster, leader string) {
-			go f.all[leader].StopAll()
+			go f.all[leader].As("").StopAll()
 			f.awaitState(leader, cluster.Stopped)
 			f.awaitState(f.otherMember(leader), cluster.Stopped, cluster.Failed)
 		},

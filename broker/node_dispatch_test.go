@@ -248,7 +248,7 @@ func TestNoConsumerOversleeps(t *testing.T) {
 			for step := range 600 {
 				if r.IntN(100) == 0 {
 					d.SingleActiveConsumer = r.IntN(3) == 0
-					mustSucceed(t, b.Update(d))
+					mustSucceed(t, b.UpdateFor("", d))
 				}
 				c.actAtRandom(r, d.Durable)
 				if r.IntN(3) == 0 {

@@ -33,7 +33,7 @@ func TestLastValuesAreReadFromTheStore(t *testing.T) {
 	}
 	enqueueAll(t, addr, "q", append(round("first"), round("second")...)...)
 	d.LastValueKey = "k"
-	mustSucceed(t, b.Update(d))
+	mustSucceed(t, b.UpdateFor("", d))
 	expectReplaced()
 	mustSucceed(t, b.Close())
 

@@ -81,7 +81,7 @@ func TestOperatorTakesADeclaredQueuesDeadLettersBack(t *testing.T) {
 	d := queue.Definition{Name: "acme/from", Waypoint: true, DeadLetterAddress: "acme/dead"}
 	mustSucceed(t, b.Declare(d))
 	mustSucceed(t, b.UpdateFor("acme/", d))
-	mustSucceed(t, b.Update(d))
+	mustSucceed(t, b.UpdateFor("", d))
 	r.enqueue("sender", "acme/from", 1, message("m"))
 	r.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
 	wantChargedTo(t, b, "acme/dead", `the queues of template "acme"`)
@@ -123,7 +123,7 @@ func TestMovesStayWithinATenantsQuotas(t *testing.T) {
 				limits = broker.Limits{TenantDisk: 200_000}
 			}
 			b.SetLimits(limits)
-			moved, err := b.Move("acme/from", "acme/to", 0)
+			moved, err := b.MoveSelected("", "acme/from", "acme/to", broker.Selection{}, 0)
 			if moved < 15 || moved > 23 || err == nil || !strings.Contains(err.Error(), tt.refusal) {
 				t.Fatalf("%d messages are moved, with the error %v", moved, err)
 			}
@@ -171,7 +171,7 @@ func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
 				if kept, used := depth(b, "acme/dead"), usageOf(b, acme); kept != count || max(used.Memory, used.Disk) > quota*4/3 {
 					t.Errorf("%d of %d dead letters are kept, with the usage %+v", kept, count, used)
 				}
-				letters, _ := b.Browse("acme/dead", 0, int(count))
+				letters, _ := b.FirstMessages("acme/dead", 0, int(count))
 				for _, m := range letters {
 					if _, err := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); err != nil || !bytes.HasSuffix(m.Payload, make([]byte, 50)) {
 						t.Fatalf("the dead letter %x is damaged: %v", m.Payload, err)
@@ -182,7 +182,7 @@ func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
 				if bare := int64(from.AnnotationsDropped); err != nil || bare == count || int64(replayed.Count) != count-bare {
 					t.Errorf("%d of %d have no annotations, and the replay has the result %+v, %v", bare, count, replayed, err)
 				}
-				if _, err := b.Move("acme/dead", "acme/from", 0); err != nil || depth(b, "acme/from") != count {
+				if _, err := b.MoveSelected("", "acme/dead", "acme/from", broker.Selection{}, 0); err != nil || depth(b, "acme/from") != count {
 					t.Errorf("%d of %d messages are back, %v", depth(b, "acme/from"), count, err)
 				}
 			})
@@ -239,7 +239,7 @@ func TestMoveWithinATenantKeepsAUsersQuota(t *testing.T) {
 	for i := 1; i < 4; i++ {
 		name := fmt.Sprint("acme/", i)
 		r.fillQueue(member("acme", i), name, messageOfSize(10_000))
-		_, err = b.Move(name, "acme/to", 0)
+		_, err = b.MoveSelected("", name, "acme/to", broker.Selection{}, 0)
 	}
 	if used := usageOf(b, member("acme", 0)).Memory; used > quota*5/4 || err == nil || !strings.Contains(err.Error(), "maxMemoryPerUser") {
 		t.Errorf("the user has %d bytes, and the last move has the result %v", used, err)
@@ -285,7 +285,10 @@ func TestTenantsDeadLettersThroughAServicesQueuesAreBounded(t *testing.T) {
 					d.ExpiryAddress = fmt.Sprint("acme/", i)
 					mustSucceed(t, b.UpdateFor("acme/", d))
 					wantNone(t, r.deliver(publisher, nil, message("m")))
-					until(t, "the expiry", func() bool { s := b.Subscriptions()[0]; return s.Count == 0 || s.DeadLettersWaiting > 0 })
+					until(t, "the expiry", func() bool {
+						s := b.List(broker.KindSubscription, "").Subscriptions()[0]
+						return s.Count == 0 || s.DeadLettersWaiting > 0
+					})
 				}
 				wantChargedTo(t, b, "acme/0", tenants)
 				if n := b.Usage().Queues; n != 6 {

@@ -137,7 +137,7 @@ func TestServiceKeepsItsQueueInATenantsSpace(t *testing.T) {
 	r.link("service", "acme/replies")
 	r.enqueue(member("acme", 0), "acme/own", 1, message("m"))
 	r.link(member("acme", 0), "acme/replies")
-	if _, err := b.Move("acme/own", "acme/replies", 1); err != nil {
+	if _, err := b.MoveSelected("", "acme/own", "acme/replies", broker.Selection{}, 1); err != nil {
 		t.Fatal(err)
 	}
 	wantChargedTo(t, b, "acme/replies", "service")
@@ -169,7 +169,7 @@ func TestOwnersSurviveARestart(t *testing.T) {
 		mustSucceed(t, b.Delete("acme/deleted", false, false))
 		want[*amqp.Detach](r.peer)
 		r.link(user, "acme/taken")
-		mustSucceed(t, b.Update(queue.Definition{Name: "acme/taken", Durable: true, Waypoint: true}))
+		mustSucceed(t, b.UpdateFor("", queue.Definition{Name: "acme/taken", Durable: true, Waypoint: true}))
 		r.link(user, "acme/plain")
 		r.link(user, "acme/updated")
 		mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/updated", Durable: true, Waypoint: true}))
@@ -177,7 +177,7 @@ func TestOwnersSurviveARestart(t *testing.T) {
 		for range 3 {
 			for name, owner := range map[string]string{
 				"acme/own": `the queues of "acme/"`, "acme/news": `the queues of "acme/"`, "acme/taken": "",
-				"acme/plain": user, "acme/updated": user, b.Subscriptions()[0].Definition.Name: user,
+				"acme/plain": user, "acme/updated": user, b.List(broker.KindSubscription, "").Subscriptions()[0].Definition.Name: user,
 			} {
 				wantChargedTo(t, b, name, owner)
 			}
@@ -259,7 +259,7 @@ func TestOperatorsUpdateExemptsAQueueAfterARestartToo(t *testing.T) {
 		b, r := startWithTenants(t, dir, broker.Limits{})
 		r.link(member("acme", 0), "acme/q")
 		for range 3 {
-			mustSucceed(t, b.Update(queue.Definition{Name: "acme/q", Durable: true, MaxCount: 5}))
+			mustSucceed(t, b.UpdateFor("", queue.Definition{Name: "acme/q", Durable: true, MaxCount: 5}))
 			b, r = restart(t, b, dir, broker.Limits{})
 			r.link(member("acme", 0), "acme/q")
 			wantChargedTo(t, b, "acme/q", "")
@@ -331,7 +331,7 @@ func TestSubscriptionAtASharedQuotaPausesItsTopic(t *testing.T) {
 			r.consume(member("acme", 1), "news", "b", "")
 			f := feed{r: r, link: r.link("publisher", "news")}
 			f.pauseAndResume(t, b, total, tt.payload, func() {
-				s := b.Subscriptions()[0]
+				s := b.List(broker.KindSubscription, "").Subscriptions()[0]
 				if err := b.ResumeFlow(s.Definition.Name); s.Count < 8 || s.Count > 30 || err == nil || !strings.Contains(err.Error(), name) {
 					t.Fatalf("the subscription is %+v, and a resume has the result %v", s.Stats, err)
 				}
@@ -369,7 +369,7 @@ func TestDeliveryDelayIsLimited(t *testing.T) {
 		}
 	}
 	b.SetLimits(broker.Limits{DeliveryDelay: 1})
-	if moved, err := b.Move("q", "other", 0); moved != 1 || err != nil {
+	if moved, err := b.MoveSelected("", "q", "other", broker.Selection{}, 0); moved != 1 || err != nil {
 		t.Errorf("%d delayed messages are moved, with the error %v", moved, err)
 	}
 }

@@ -232,7 +232,7 @@ func TestTemplateLimitCountsRecoveredQueues(t *testing.T) {
 		mustSucceed(t, b.Close())
 		b, r = startWithLimits(t, o, broker.Limits{})
 		wantLimit(t, r.tryLink("a", "few/3"), "maxQueues of the queueTemplate")
-		mustSucceed(t, b.Update(queue.Definition{Name: "few/2", Durable: true, MaxCount: 7}))
+		mustSucceed(t, b.UpdateFor("", queue.Definition{Name: "few/2", Durable: true, MaxCount: 7}))
 		r.link("a", "few/3")
 	})
 }
@@ -301,7 +301,7 @@ func TestLongMessageIsHeldOnce(t *testing.T) {
 	}
 	r.deliveries++
 	wantNone(t, r.deliver(l, nil, withFooter))
-	got, err := b.Browse("q", 0, 2)
+	got, err := b.FirstMessages("q", 0, 2)
 	if err != nil || len(got) != 2 || !bytes.Equal(got[0].Payload, stored) || !bytes.Equal(got[1].Payload, withFooter) {
 		t.Errorf("the messages have changed; error %v", err)
 	}

@@ -34,7 +34,7 @@ func TestManagementCannotReachRecords(t *testing.T) {
 	b, _ := start(t, broker.Options{Dir: t.TempDir()})
 	mustSucceed(t, b.SetAppliedSections("record"))
 	const name = "$qd.applied-sections"
-	if b.Update(queue.Definition{Name: name, Durable: true, MaxCount: 1}) == nil || b.Delete(name, false, false) == nil {
+	if b.UpdateFor("", queue.Definition{Name: name, Durable: true, MaxCount: 1}) == nil || b.Delete(name, false, false) == nil {
 		t.Error("the record was updated or deleted")
 	}
 	if got := b.AppliedSections(); got != "record" || b.Info().Queues != 0 {

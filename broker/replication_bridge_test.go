@@ -39,7 +39,7 @@ func bridgeState(b *broker.Broker) broker.BridgeStats { return b.Bridges()[0].Br
 func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 	source, addr := start(t, broker.Options{}, logQueue(false), queue.Definition{Name: "queue-a", Events: queue.AllEvents})
 	fillEach(t, addr, "queue-a", 1, 120)
-	events, err := source.Browse("replication-queue", 0, 1000)
+	events, err := source.FirstMessages("replication-queue", 0, 1000)
 	if err != nil || len(events) < 120 {
 		t.Fatalf("%d events, %v", len(events), err)
 	}
@@ -181,7 +181,7 @@ func TestGaps(t *testing.T) {
 			source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
 			d := bridgeQueue(false)
 			d.Bridge.OnGap = on
-			if err := backup.Update(d); err != nil {
+			if err := backup.UpdateFor("", d); err != nil {
 				t.Fatal(err)
 			}
 			fillEach(t, addr, "queue-a", 1, 10)
@@ -228,12 +228,12 @@ func TestBacklogs(t *testing.T) {
 			if !drop {
 				d.FlowStopSize, d.FlowResumeSize = most*8/10, most*7/10
 			}
-			if err := source.Update(d); err != nil {
+			if err := source.UpdateFor("", d); err != nil {
 				t.Fatal(err)
 			}
 			b := bridgeQueue(true)
 			b.Bridge.OnGap = queue.GapResynced
-			if err := backup.Update(b); err != nil {
+			if err := backup.UpdateFor("", b); err != nil {
 				t.Fatal(err)
 			}
 			l.hold(true)

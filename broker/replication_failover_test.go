@@ -180,7 +180,7 @@ func TestSitesAreLostInTurn(t *testing.T) {
 		}
 		d := queueA
 		d.MaxCount = int64(100 + turn)
-		mustSucceed(t, live.Update(d))
+		mustSucceed(t, live.UpdateFor("", d))
 		fillEach(t, liveAddr, "queue-a", 4*turn+1, 4*turn+2)
 		promote(t, spare, "bridge", true)
 		fillEach(t, spareAddr, "queue-a", 4*turn+3, 4*turn+4)
@@ -203,14 +203,14 @@ func TestOperatorActionsDoNotDamageTheOtherSite(t *testing.T) {
 	fillEach(t, addr, "queue-b", 1, 5)
 	caughtUp(t, source, backup)
 	for _, way := range [][2]string{{"queue-b", "queue-a"}, {"queue-b", "bridge"}, {"queue-a", "queue-b"}} {
-		if _, err := backup.Move(way[0], way[1], 1); err == nil {
+		if _, err := backup.MoveSelected("", way[0], way[1], broker.Selection{}, 1); err == nil {
 			t.Errorf("a message is moved from %s to %s", way[0], way[1])
 		}
 	}
 	if _, err := backup.Purge("queue-a", 1); err == nil {
 		t.Error("a copy is purged")
 	}
-	if _, err := source.Move("queue-b", "replication-queue", 1); err == nil {
+	if _, err := source.MoveSelected("", "queue-b", "replication-queue", broker.Selection{}, 1); err == nil {
 		t.Error("a message is moved into the log")
 	}
 }
@@ -222,7 +222,7 @@ func TestPurgeOfAFormerQueueIsNotReplicated(t *testing.T) {
 	caughtUp(t, source, backup)
 	promote(t, backup, "bridge", false)
 	awaitRole(t, backup, "queue-a", queue.Live)
-	_, err := source.Move("queue-a", "queue-b", 1)
+	_, err := source.MoveSelected("", "queue-a", "queue-b", broker.Selection{}, 1)
 	mustSucceed(t, err)
 	_, err = source.Purge("queue-a", 0)
 	mustSucceed(t, err)
@@ -264,7 +264,7 @@ func TestSilentConsumerDoesNotBlockAHandover(t *testing.T) {
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	d := queueA
 	d.MaxDeliveryAttempts = 1
-	mustSucceed(t, source.Update(d))
+	mustSucceed(t, source.UpdateFor("", d))
 	fillEach(t, addr, "queue-a", 1, 1)
 	caughtUp(t, source, backup)
 	p := open(t, addr)
@@ -358,11 +358,11 @@ func TestReplicaCatchesUpOnUnreplicatedChanges(t *testing.T) {
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 3)
 	caughtUp(t, source, backup)
-	mustSucceed(t, source.Update(queue.Definition{Name: "queue-a"}))
+	mustSucceed(t, source.UpdateFor("", queue.Definition{Name: "queue-a"}))
 	fillEach(t, addr, "queue-a", 4, 5)
 	_, err := source.Purge("queue-a", 1)
 	mustSucceed(t, err)
-	mustSucceed(t, source.Update(queueA))
+	mustSucceed(t, source.UpdateFor("", queueA))
 	equal(t, source, backup, "queue-a")
 }
 
@@ -387,7 +387,7 @@ func TestMessageMovedToAReplicatedQueueIsStored(t *testing.T) {
 	p := open(t, addr)
 	p.sender(0, "q")
 	p.put(0, 0, nil, message("moved"))
-	_, err := source.Move("q", "queue-a", 0)
+	_, err := source.MoveSelected("", "q", "queue-a", broker.Selection{}, 0)
 	mustSucceed(t, err)
 	p.put(0, 1, nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some[uint32](0)}, Body: "expired"}).Append(nil))
 	until(t, "both", func() bool { return depth(source, "queue-a") == 2 })
@@ -603,7 +603,7 @@ func TestRestoredSourceIsDetectedWhenItIsAhead(t *testing.T) {
 	l.hold(true)
 	backup.Close()
 	backup, _ = start(t, o)
-	mustSucceed(t, backup.Update(bridgeQueue(true)))
+	mustSucceed(t, backup.UpdateFor("", bridgeQueue(true)))
 	source, addr = start(t, broker.Options{}, logQueue(false), queueA, queueB)
 	fillEach(t, addr, "queue-a", 11, 30)
 	fillEach(t, addr, "queue-b", 11, 15)
@@ -646,7 +646,7 @@ func TestPromotionWaitsForMessagesLostInAGap(t *testing.T) {
 		source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
 		d := bridgeQueue(false)
 		d.Bridge.OnGap = queue.GapResynced
-		mustSucceed(t, backup.Update(d))
+		mustSucceed(t, backup.UpdateFor("", d))
 		caughtUp(t, source, backup)
 		disconnectBridge(t, source, l)
 		until(t, "the bridge to notice the disconnection", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })

@@ -212,11 +212,11 @@ func difference(t *testing.T, a, b *broker.Broker, name string) string {
 		return fmt.Sprintf("%d messages, and %d at the backup", x, y)
 	}
 	for at := queue.Seq(0); ; {
-		x, err := a.Browse(name, at, 1000)
+		x, err := a.FirstMessages(name, at, 1000)
 		if err != nil {
 			t.Fatal(err)
 		}
-		y, err := b.Browse(name, at, 1000)
+		y, err := b.FirstMessages(name, at, 1000)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -309,7 +309,7 @@ func TestCutLines(t *testing.T) {
 	}
 	last := uint64(0)
 	for at := queue.Seq(0); ; {
-		list, err := backup.Browse("queue-b", at, 1000)
+		list, err := backup.FirstMessages("queue-b", at, 1000)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -378,7 +378,7 @@ func TestFirstSyncCopiesExistingMessages(t *testing.T) {
 	if err := source.Declare(logQueue(true)); err != nil {
 		t.Fatal(err)
 	}
-	if err := source.Update(queue.Definition{Name: "queue-a", Durable: true, Events: queue.AllEvents}); err != nil {
+	if err := source.UpdateFor("", queue.Definition{Name: "queue-a", Durable: true, Events: queue.AllEvents}); err != nil {
 		t.Fatal(err)
 	}
 	backup, _ := start(t, broker.Options{Dir: t.TempDir(), Memory: 10_000}, bridgeQueue(true))

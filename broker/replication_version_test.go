@@ -66,12 +66,12 @@ func TestReplicaStates(t *testing.T) {
 	fillEach(t, addr, "queue-a", 1, 2)
 	is(broker.ReplicaFollowing)
 
-	mustSucceed(t, source.Update(queue.Definition{Name: "queue-a"}))
+	mustSucceed(t, source.UpdateFor("", queue.Definition{Name: "queue-a"}))
 	is(broker.ReplicaStale)
 	if _, err := backup.Promote("bridge", false); err == nil || backup.StaleReplicas() != 1 || depth(backup, "queue-a") != 2 {
 		t.Errorf("Promote: %v; %d stale replicas, %d messages; want an error, 1 and 2", err, backup.StaleReplicas(), depth(backup, "queue-a"))
 	}
-	mustSucceed(t, source.Update(queueA))
+	mustSucceed(t, source.UpdateFor("", queueA))
 	is(broker.ReplicaFollowing)
 
 	mustSucceed(t, source.Delete("queue-a", false, false))

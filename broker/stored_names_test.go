@@ -44,7 +44,7 @@ func TestStoredQueuesWithAmbiguousNamesOpenWhole(t *testing.T) {
 	for _, q := range b.Queues() {
 		if name := q.Definition.Name; name != "rescued" {
 			names = append(names, name)
-			if n, err := b.Move(name, "rescued", 0); n != 1 || err != nil {
+			if n, err := b.MoveSelected("", name, "rescued", broker.Selection{}, 0); n != 1 || err != nil {
 				t.Errorf("%q has given %d messages, %v", name, n, err)
 			}
 		}

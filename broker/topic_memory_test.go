@@ -49,7 +49,7 @@ func (f *feed) pauseAndResume(t *testing.T, b *broker.Broker, total uint32, payl
 		}
 		f.sendUpTo(total, payload)
 		done := !isPaused(b)
-		for _, s := range b.Subscriptions() {
+		for _, s := range b.List(broker.KindSubscription, "").Subscriptions() {
 			b.Purge(s.Definition.Name, 0)
 			done = done && s.Count == 0 && s.Enqueued == uint64(total)
 		}
@@ -73,7 +73,7 @@ func TestSubscriptionAtAMemoryLimitPausesItsTopic(t *testing.T) {
 			r.consume("slow", "news", "b", "")
 			f := feed{r: r, link: r.link(tt.publisher, "news")}
 			f.pauseAndResume(t, b, 240, messageOfSize(20_000), func() { // more than the publisher may have waiting
-				if s := b.Subscriptions(); !s[0].FlowStopped && !s[1].FlowStopped {
+				if s := b.List(broker.KindSubscription, "").Subscriptions(); !s[0].FlowStopped && !s[1].FlowStopped {
 					t.Fatalf("the subscriptions are %+v and %+v", s[0].Stats, s[1].Stats)
 				}
 			})
@@ -143,7 +143,7 @@ func TestOnlyTheSubscriptionAtItsQuotaMissesMessagesOfADropTopic(t *testing.T) {
 		r.wantAccepted(r.post(amqp.Transfer{Handle: l}, messageOfSize(50_000)))
 		b.Purge("news/$sub/fast/s", 0)
 	}
-	if s := b.Subscriptions(); isPaused(b) || s[0].Enqueued != 40 || s[1].Refused == 0 {
+	if s := b.List(broker.KindSubscription, "").Subscriptions(); isPaused(b) || s[0].Enqueued != 40 || s[1].Refused == 0 {
 		t.Errorf("the topic is paused: %v; its subscriptions are %+v and %+v", isPaused(b), s[0].Stats, s[1].Stats)
 	}
 }

@@ -91,7 +91,7 @@ func wantStored(t *testing.T, b *broker.Broker, name string, bodies ...any) {
 	t.Helper()
 	var got []any
 	until(t, fmt.Sprintf("%d messages in %s", len(bodies), name), func() bool {
-		messages, _ := b.Browse(name, 0, 100)
+		messages, _ := b.FirstMessages(name, 0, 100)
 		got = nil
 		for _, m := range messages {
 			body, _ := text(t, m.Payload)
@@ -139,7 +139,7 @@ func TestCostlyPublishWaitsForItsTurn(t *testing.T) {
 				r.wantAccepted(first)
 				wantStored(t, b, "news/$sub/u/s", "first", "presettled", "cheap")
 				until(t, "all subscriptions to have all messages", func() bool {
-					return !slices.ContainsFunc(b.Subscriptions(), func(s broker.SubscriptionInfo) bool { return s.Enqueued != 3 })
+					return !slices.ContainsFunc(b.List(broker.KindSubscription, "").Subscriptions(), func(s broker.SubscriptionInfo) bool { return s.Enqueued != 3 })
 				})
 			})
 		}

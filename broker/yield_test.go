@@ -82,9 +82,9 @@ func TestBulkOperationsYieldTheLock(t *testing.T) {
 		{"all are accepted", amqp.Opt[uint32]{}, settled(amqp.StateAccepted), there, 0},
 		{"all are rejected", amqp.Opt[uint32]{}, settled(amqp.AppendRejected(nil, nil)), there, 0},
 		{"purge", amqp.Opt[uint32]{}, operator(func(b *broker.Broker) { b.Purge("q", 0) }), there, 0},
-		{"move", amqp.Opt[uint32]{}, operator(func(b *broker.Broker) { b.Move("q", "dead", 0) }), there, 0},
+		{"move", amqp.Opt[uint32]{}, operator(func(b *broker.Broker) { b.MoveSelected("", "q", "dead", broker.Selection{}, 0) }), there, 0},
 		{"a ring becomes smaller", amqp.Opt[uint32]{}, operator(func(b *broker.Broker) {
-			b.Update(queue.Definition{Name: "q", Ring: true, MaxCount: 1})
+			b.UpdateFor("", queue.Definition{Name: "q", Ring: true, MaxCount: 1})
 		}), there, 1},
 		{"all expire", amqp.Some[uint32](1000), operator(func(*broker.Broker) {}), there, 0},
 	} {

@@ -405,7 +405,7 @@ func (s routing) Serves(sends bool, address string, reachable func(string) bool)
 	})
 }
 
-// Matches implements router.TemplateRouting.
+// Matches implements router.LinkRouting.
 func (s routing) Matches(sends bool, name string) (key address.Key, ok bool) {
 	d := out
 	if sends {

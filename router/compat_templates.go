@@ -1,7 +1,6 @@
 package router
 
 import (
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/gate"
@@ -9,14 +8,6 @@ import (
 
 // Routers without a directory (release 0.1.0 and Qpid Dispatch) reach the queues of a template
 // through link routes. This file keeps the links of other routers from taking those routes.
-
-// A TemplateRouting is a [LinkRouting] that can say which link route an address matches. The link
-// routes of a queue template serve only routers without a directory, and the core needs to tell
-// them from configured ones.
-type TemplateRouting interface {
-	// Matches returns the key of the best link route for the address.
-	Matches(sends bool, address string) (key address.Key, ok bool)
-}
 
 // onlyTemplateRoute reports whether a name matches only a link route that this router need not use:
 // the best route is one that a queue template provides for older routers, and the directory knows
@@ -27,11 +18,10 @@ func (rl *routedLinks) onlyTemplateRoute(sends bool, name string) bool {
 
 // matchesTemplateRoute reports whether the best link route for a name is that of a template.
 func (rl *routedLinks) matchesTemplateRoute(sends bool, name string) bool {
-	routing, ok := rl.routing.(TemplateRouting)
-	if !ok || !rl.core.catalog.Lists().HasTemplateRoutes() {
+	if rl.routing == nil || !rl.core.catalog.Lists().HasTemplateRoutes() {
 		return false
 	}
-	key, ok := routing.Matches(sends, name)
+	key, ok := rl.routing.Matches(sends, name)
 	return ok && rl.core.catalog.IsTemplateRoute(key)
 }
 

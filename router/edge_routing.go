@@ -54,14 +54,6 @@ func (x edgeRouting) Route(q *LinkQuery) *RoutedLink {
 	return x.LinkRouting.Route(q)
 }
 
-// Matches implements TemplateRouting, for the router's own link routes.
-func (x edgeRouting) Matches(sends bool, name string) (address.Key, bool) {
-	if own, ok := x.LinkRouting.(TemplateRouting); ok {
-		return own.Matches(sends, name)
-	}
-	return "", false
-}
-
 // judge returns whether an address is link-routed, according to the routes that interior routers
 // have reported. It ignores a queue template's route for a name that the directory serves, and
 // distrusts a route that this edge router itself has created at the interior router.

@@ -16,6 +16,9 @@ type LinkRouting interface {
 	// destination (now). sends is true if the peer is a sender. The address includes the tenant
 	// prefix. Serves retains none of its arguments.
 	Serves(sends bool, address string, reachable func(router string) bool) (known, now bool)
+	// Matches returns the key of the best link route for an address, by which the core tells the
+	// routes of queue templates from configured ones.
+	Matches(sends bool, address string) (key address.Key, ok bool)
 	// Learned reports that another router has started or stopped serving a link route (IR 2.13).
 	// key is the route's address key, and index is the router's index, from 1.
 	Learned(key address.Key, router string, index int, serves bool)

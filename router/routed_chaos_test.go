@@ -40,6 +40,7 @@ func (r *roundRobin) set(list []*peer) {
 }
 
 func (r *roundRobin) Serves(bool, string, func(string) bool) (bool, bool) { return false, false }
+func (r *roundRobin) Matches(bool, string) (address.Key, bool)            { return "", false }
 func (r *roundRobin) Learned(address.Key, string, int, bool)              {}
 func (r *roundRobin) CostsChanged()                                       {}
 func (r *roundRobin) Route(q *LinkQuery) *RoutedLink {

@@ -12,6 +12,7 @@ import (
 type serving struct{ all bool }
 
 func (s *serving) Serves(bool, string, func(string) bool) (bool, bool) { return s.all, s.all }
+func (s *serving) Matches(bool, string) (address.Key, bool)            { return "", false }
 func (s *serving) Route(*LinkQuery) *RoutedLink                        { return nil }
 func (s *serving) CostsChanged()                                       {}
 func (s *serving) Learned(address.Key, string, int, bool)              {}

@@ -18,6 +18,7 @@ type routeTo struct {
 }
 
 func (r routeTo) Serves(bool, string, func(string) bool) (bool, bool) { return false, false }
+func (r routeTo) Matches(bool, string) (address.Key, bool)            { return "", false }
 func (r routeTo) Learned(address.Key, string, int, bool)              {}
 func (r routeTo) CostsChanged()                                       {}
 
@@ -1023,6 +1024,7 @@ func TestRoutedAddresses(t *testing.T) {
 type learner struct{ told *[]string }
 
 func (l learner) Serves(bool, string, func(string) bool) (bool, bool) { return false, false }
+func (l learner) Matches(bool, string) (address.Key, bool)            { return "", false }
 func (l learner) Route(*LinkQuery) *RoutedLink                        { return nil }
 func (l learner) CostsChanged()                                       {}
 func (l learner) Learned(key address.Key, router string, index int, serves bool) {

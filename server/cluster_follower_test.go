@@ -33,10 +33,10 @@ func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
 	eventually(t, "a commit after that of the file", func() bool { // AppliedSections has the record as soon as it is proposed
 		q, _ := leader.Broker("b").Queue("q0")
 		q.Definition.MaxDeliveryAttempts++
-		return leader.Broker("b").Update(q.Definition) == nil
+		return leader.Broker("b").UpdateFor("", q.Definition) == nil
 	})
 	createAndDelete := func(name, address string) {
-		if err := leader.Broker("b").Create(queue.Definition{Name: name, Durable: true, Waypoint: true}); err != nil {
+		if err := leader.Broker("b").CreateFor("", queue.Definition{Name: name, Durable: true, Waypoint: true}); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the follower to list "+name, func() bool { return follower.router.BrokerOf(address) == "b" })

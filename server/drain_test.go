@@ -174,7 +174,7 @@ func TestDrainSkipsAStoppedFollower(t *testing.T) {
 	})
 	ctx, draining := testContext(t), routers[leader.Status().Member]
 	preferred := waitReadyFollowers(ctx, leader)[0].Member
-	if err := routers[preferred].Cluster("b").Stop(preferred); err != nil {
+	if err := routers[preferred].Cluster("b").As("").Stop(preferred); err != nil {
 		t.Fatal(err)
 	}
 	if err := draining.handOver(ctx, "b", leader); err != nil {

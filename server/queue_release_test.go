@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/broker"
+
 	"github.com/Azure/go-amqp"
 )
 
@@ -170,7 +172,7 @@ func TestReleaseCountsStopNoMove(t *testing.T) {
 		c.releaseRepeatedly(consumer, 2)
 	}
 	eventually(t, "all messages are returned", func() bool { return r.storedQueue("q").Acquired == 0 })
-	if moved, err := r.Broker("broker").Move("q", "small", 0); moved != count || err != nil {
+	if moved, err := r.Broker("broker").MoveSelected("", "q", "small", broker.Selection{}, 0); moved != count || err != nil {
 		t.Errorf("%d messages have moved (%v), want %d", moved, err, count)
 	}
 }

@@ -78,14 +78,14 @@ func TestSubscriptionAtAnotherBrokerEndsAfterItsReplacement(t *testing.T) {
 	connect := func(container string) *topicClient { return newTopicClient(t, r, "l", container) }
 	probe := connect("probe")
 	probe.subscribe("news", nil)
-	eventually(t, "the router to know the topic", func() bool { return len(old.Broker("broker").Subscriptions()) == 1 })
+	eventually(t, "the router to know the topic", func() bool { return len(old.Broker("broker").List(broker.KindSubscription, "").Subscriptions()) == 1 })
 	probe.conn.Close()
 	leaveSubscription(old, connect)
 	c := connect("app")
 	expectRefusedReplacements(t, old, c, "other")
 
 	c.subscribe("other", durableSubscription("s"))
-	if left := old.Broker("broker").Subscriptions(); len(left) > 0 {
+	if left := old.Broker("broker").List(broker.KindSubscription, "").Subscriptions(); len(left) > 0 {
 		t.Errorf("the attach was answered while the old subscription exists: %+v", left)
 	}
 	_, err := connect("app").session.NewReceiver(c.ctx, "news", durableSubscription("s"))

@@ -147,7 +147,7 @@ func BenchmarkScrapeOfManyQueues(b *testing.B) {
 	}
 	defer many.Close()
 	for i := range 50_000 {
-		if err := many.Create(queue.Definition{Name: fmt.Sprint("queue", i), MaxSize: 1 << 20}); err != nil {
+		if err := many.CreateFor("", queue.Definition{Name: fmt.Sprint("queue", i), MaxSize: 1 << 20}); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -243,7 +243,7 @@ func (s *Server) applyConfig() error {
 
 func (s *Server) newAgent() (*management.Agent, error) {
 	return management.New(management.Options{
-		Core:       agentCore{s.router},
+		Core:       s.router,
 		AutoLinks:  s.autoLinks,
 		LinkRoutes: linkroute.NewLinkRoutes(s.router, s.cfg.Router().Bool("allowResumableLinkRoute")),
 		Server:     agentServer{s},
@@ -369,11 +369,6 @@ func (s *Server) Close() {
 		}
 	})
 }
-
-// agentCore adapts the router to the interface that the management agent uses.
-type agentCore struct{ *router.Router }
-
-func (c agentCore) NextID() uint64 { return c.NextIdentity() }
 
 func hostname() string {
 	name, err := os.Hostname()

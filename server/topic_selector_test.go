@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/broker"
+
 	goamqp "github.com/Azure/go-amqp"
 )
 
@@ -81,7 +83,7 @@ func TestDurableSubscriptionKeepsItsMessagesAfterAMiss(t *testing.T) {
 		host.awaitSubscriptions("news s 0 2")
 		c.publishWordy("news", 4, 100_000) // further misses must not keep the consumer from its messages
 		back.expect(back.subscribe("news", options), 1, 3)
-		if s := host.Broker("broker").Subscriptions()[0]; s.Refused != 2 {
+		if s := host.Broker("broker").List(broker.KindSubscription, "").Subscriptions()[0]; s.Refused != 2 {
 			t.Errorf("%d missed messages are counted, want 2", s.Refused)
 		}
 	})

@@ -88,7 +88,7 @@ func (r *testServer) awaitSubscriptions(want ...string) {
 	}()
 	eventually(r.t, fmt.Sprintf("the subscriptions %q", want), func() bool {
 		got = nil
-		for _, s := range r.Broker("broker").Subscriptions() {
+		for _, s := range r.Broker("broker").List(broker.KindSubscription, "").Subscriptions() {
 			got = append(got, fmt.Sprintf("%s %s %d %d", s.Definition.Subscription.Topic, s.Definition.Subscription.Name, s.Consumers, s.Count))
 		}
 		return slices.Equal(got, want)

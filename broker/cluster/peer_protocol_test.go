@@ -92,7 +92,7 @@ func startIdleLeader(t *testing.T) *Member {
 func TestRemoveOfANonMemberFails(t *testing.T) {
 	t.Parallel()
 	m := startIdleLeader(t)
-	if err := m.Remove("n9"); !strings.Contains(fmt.Sprint(err), "nothing was removed") {
+	if err := m.As("").Remove("n9"); !strings.Contains(fmt.Sprint(err), "nothing was removed") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -81,7 +81,7 @@ func (m *Member) monitorPeers() {
 		lastIndex = m.probeSlowDisks(answers, lastIndex)
 		service.check(answers)
 		if needsResync(m.failure()) && isStillMember(new(m.Status()), answers) { // The member's data may be the only copy, so it resyncs only if a quorum commits without it.
-			m.Add(m.opt.Member, "") // after an error, the next poll tries again
+			m.As("").Add(m.opt.Member, "") // after an error, the next poll tries again
 		}
 		select {
 		case <-m.ctx.Done():

@@ -60,7 +60,7 @@ func TestStoppedMemberKeepsItsRaftConfiguration(t *testing.T) {
 	if address, _ := s.ServerAddr("other"); address != "127.0.0.1:1" || !slices.Equal(s.peers(), members) {
 		t.Errorf("the listed router has the address %q, and the members are %v, want %v", address, s.peers(), members)
 	}
-	noError(t, s.Stop(s.opt.Member))
+	noError(t, s.As("").Stop(s.opt.Member))
 	if state := s.Status().State; state != Stopped || !slices.Equal(s.peers(), members) {
 		t.Errorf("the member is %s, and the members are %v, want %v", state, s.peers(), members)
 	}

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
+	"qdrouter/tests/internal/testbed"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -37,8 +38,7 @@ func (r *run) recordPlacements(queue *history.Destination) {
 	found := 0
 	for _, n := range r.brokers {
 		for _, broker := range r.hosting.brokerNames() {
-			list, _ := n.running.Load().Broker(broker).Browse(r.fullName(queue.Name), 0, -1) // a follower has none
-			for _, stored := range list {
+			for _, stored := range testbed.WaitingMessages(n.running.Load().Broker(broker), r.fullName(queue.Name)) {
 				m, err := amqp.DecodeMessage(stored.Payload)
 				if err != nil {
 					r.Errorf("a message of %s: %v", queue.Name, err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker"
 	"qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
 )
@@ -214,4 +215,14 @@ func ExpectNear(t testing.TB, what string, got, want int) {
 	if math.Abs(float64(got-want)) > 0.05*float64(want) {
 		t.Errorf("%s: %d, want within 5%% of %d", what, got, want)
 	}
+}
+
+// WaitingMessages returns the messages of a queue that no consumer has acquired. It returns none if
+// the broker lacks the queue, as a cluster's follower does.
+func WaitingMessages(b *broker.Broker, queue string) (list []broker.Browsed) {
+	_ = b.BrowseSelected(queue, broker.Selection{}, func(m *broker.Browsed) bool {
+		list = append(list, *m)
+		return true
+	})
+	return list
 }

@@ -46,13 +46,13 @@ func TestStopKnowsTheMembersAfterReplacements(t *testing.T) {
 			gone := c.Members[0]
 			gone.Process.Kill()
 			c.Members = c.Members[1:]
-			if err := memberOf(c.AwaitLeader()).Remove(gone.ID); err != nil {
+			if err := memberOf(c.AwaitLeader()).As("").Remove(gone.ID); err != nil {
 				t.Fatal(err)
 			}
 			list(next...)
 		}
 		t.ExpectReport(access, "doctor", "(?s).", "need a restart")
-		if err := memberOf(routers["C"]).StopAll(); err != nil {
+		if err := memberOf(routers["C"]).As("").StopAll(); err != nil {
 			t.Fatal(err)
 		}
 		var known []string

@@ -248,8 +248,7 @@ func TestRoutersAgreeOnTheClusterOfAGroup(t *testing.T) {
 		shardOf := map[any]string{}
 		for _, r := range members[1:] {
 			for _, broker := range SharedBrokers {
-				list, _ := r.Process.(*SimProcess).Broker(broker).Browse(queue, 0, -1) // a follower has none
-				for _, stored := range list {
+				for _, stored := range WaitingMessages(r.Process.(*SimProcess).Broker(broker), queue) {
 					m, _ := amqp.DecodeMessage(stored.Payload)
 					if other := shardOf[m.Body]; other != "" && other != broker {
 						t.Fatalf("the group %v is at %s and at %s", m.Body, other, broker)

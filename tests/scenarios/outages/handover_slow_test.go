@@ -59,7 +59,7 @@ func TestSlowHandoverLosesNothing(t *testing.T) {
 				c.expectError(c.transfer(), "another transfer")
 			},
 			"stop": func(c *slowCluster) {
-				c.expectError(c.followers[0].Process.(*SimProcess).Cluster("broker").Stop(c.leader.ID), "has not finished")
+				c.expectError(c.followers[0].Process.(*SimProcess).Cluster("broker").As("").Stop(c.leader.ID), "has not finished")
 			},
 		} {
 			Simulated(t, name+" "+pause.String(), func(t *Simulation) {
@@ -107,11 +107,11 @@ func TestStopOfAllMembersWaitsForASlowHandover(t *testing.T) {
 		bodies := slices.Repeat([]string{strings.Repeat("x", 800_000)}, 20)
 		access.Publish(r.Address, bodies...)
 		requester := c.followers[0].Process.(*SimProcess).Cluster("broker")
-		if err := requester.Stop(c.followers[0].ID); err != nil {
+		if err := requester.As("").Stop(c.followers[0].ID); err != nil {
 			t.Fatal(err)
 		}
 		c.pauseDisks(14 * time.Second)
-		if err := requester.StopAll(); err != nil {
+		if err := requester.As("").StopAll(); err != nil {
 			t.Fatal(err)
 		}
 		for _, m := range c.Members {

@@ -182,11 +182,11 @@ func TestOperatorsCommandsHandOverVolatileMessages(t *testing.T) {
 			var err error
 			switch name {
 			case "stop":
-				err = member.Stop(leader.ID)
+				err = member.As("").Stop(leader.ID)
 			case "remove":
-				err = member.Remove(leader.ID)
+				err = member.As("").Remove(leader.ID)
 			default:
-				err = member.StopAll()
+				err = member.As("").StopAll()
 				for _, m := range c.Members {
 					m.Process.Terminate(t)
 				}
