@@ -223,9 +223,6 @@ func (t *Transaction) IsSplitByShards() bool { return t.split && t.sharded }
 // Awaits reports whether a message or acknowledgement of the transaction waits for a broker link.
 func (t *Transaction) Awaits() bool { return t.awaited > 0 }
 
-// HasBranches reports whether some work has gone to a broker.
-func (t *Transaction) HasBranches() bool { return len(t.branches) > 0 }
-
 // Paths returns the links that have carried work.
 func (t *Transaction) Paths() (all []Path) {
 	for _, b := range t.branches {
