@@ -22,8 +22,6 @@ type mixedStore struct {
 	version  atomic.Int64 // of that member, if it is higher
 }
 
-func (s *mixedStore) RequiredVersion() int { return 3 }
-
 func (s *mixedStore) RequireVersion(version int, feature string) error {
 	if version <= max(3, int(s.version.Load())) || s.upgraded.Load() {
 		return nil

@@ -75,6 +75,8 @@ type Options struct {
 	SyncFault func() error
 	Clock     func() time.Time
 
+	oldestVersion int // replaces the constant, so that a test can have members of different versions
+
 	Store store.Options // options of the member's store; Interval, Indexed, Replica and CompactionTurn are ignored
 	Logf  func(format string, args ...any)
 }

@@ -26,7 +26,6 @@ func TestWithoutALeader(t *testing.T) {
 		{"a peer has more entries", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Applied: 8}}, Stalled, "--recover", "n2 has more"},
 		{"a peer has more entries in its log", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 8}}, Stalled, "--recover", "n2 has later"},
 		{"a peer has fewer entries of a later term", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 6, LastTerm: 1}}, Stalled, "--recover", "n2 has later"},
-		{"next to a peer of an earlier version", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true}}, Stalled, "no contact with n3", "is still working"},
 		{"a majority is up", []*Status{{Cluster: "A", State: Stalled, Votes: true}, {Cluster: "A", State: Stopped}}, Stalled, "no majority", "3 of 5"},
 		{"cut off from the leader", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true, Members: all}}, Stalled, "no contact with n3", "is still working"},
 		{"removed", []*Status{{Member: "n2", Cluster: "A", State: Active, Votes: true, Members: all[1:]}}, Removed, "--add n1 at the router of n2", "is still working"},

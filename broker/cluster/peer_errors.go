@@ -73,8 +73,7 @@ func (p *peerErrors) isUnlisted() bool {
 }
 
 // findRemoval looks among the recorded refusals for evidence that this member was removed from the
-// cluster. A refusal from an earlier release, which has no commit index, does not count, because it
-// may come from another cluster.
+// cluster. Only a voter's refusal has a commit index, and counts.
 func (p *peerErrors) findRemoval() (r removal, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -23,7 +23,7 @@ func (r removal) Error() string { return r.why }
 func findRemoval(self *Status, others []*Status) (r removal, found bool) {
 	for _, s := range others {
 		if s.inService() && s.Votes && s.sameCluster(self) && (self.Leader == "" || s.Leader != self.Leader) && s.Leader != self.Member &&
-			s.Members != nil && !slices.Contains(s.Members, self.Member) { // an earlier release reports no Members
+			!slices.Contains(s.Members, self.Member) {
 			return removal{"it was removed from the cluster; to add it again, run " + addCommand(self.Member) + " at the router of " + s.Member, s.Committed}, true
 		}
 	}

@@ -49,18 +49,17 @@ type Status struct {
 
 	Damage       damageLevel `json:",omitempty"` // how badly its store is damaged
 	AwaitsResync bool        `json:",omitempty"` // its store had corrupt records when it was opened, which may be gone by now
-	Intact       bool        `json:",omitempty"` // its store has passed its checks; earlier releases omit this and Damage
+	Intact       bool        `json:",omitempty"` // its store has passed its checks
 	Compacting   bool        `json:",omitempty"` // it compacts its store, or is about to
 
-	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
+	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its store is not open
 	LiveBytes int64  `json:",omitempty"` // bytes of its store that are in use
 
 	Version         int            `json:",omitempty"` // newest protocol version that it speaks; 0 = not known
 	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
 	RequiredVersion int            `json:",omitempty"` // lowest protocol version that the features in use need
 
-	// Releases up to 0.3.0 report none of these.
-	SyncTime   *time.Duration `json:",omitempty"` // recent duration of a sync of its Raft log
+	SyncTime   *time.Duration `json:",omitempty"` // recent duration of a sync of its Raft log; nil = it is silent
 	CommitTime time.Duration  `json:",omitempty"` // recent duration of a commit, if it is the leader
 	Skew       time.Duration  `json:",omitempty"` // by how much its clock is ahead of the cluster's time
 	Timeout    time.Duration  `json:",omitempty"` // the election timeout with its back-off
@@ -73,7 +72,7 @@ type Status struct {
 	Holds uint64 `json:",omitempty"`
 
 	// Spread is the router's report for distributing the leaders of its clusters; nil = it has one
-	// cluster, or its release does not spread leaders.
+	// cluster.
 	Spread *Spread `json:",omitempty"`
 }
 
