@@ -17,9 +17,8 @@ func StoredSharedText(record string) *config.SharedText { return sections.Stored
 // followStoredText has the server apply the shared text in the store of a cluster's follower, if that supersedes
 // the text of the broker's sections. All members then have the leader's text.
 func (a *Agent) followStoredText(broker string, stored *config.SharedText) {
-	s, ok := a.server.(interface{ StoredTextChanged() })
-	if c := a.currentConfig; ok && c.SharedConfiguration() != nil && stored.Supersedes(c.SharedTextOf(broker)) {
-		s.StoredTextChanged()
+	if c := a.currentConfig; c.SharedConfiguration() != nil && stored.Supersedes(c.SharedTextOf(broker)) {
+		a.server.StoredTextChanged()
 	}
 }
 

@@ -114,16 +114,11 @@ func routerRows(a *Agent, _ viewer) table {
 	settings := a.router.config
 	stats := a.core.Stats()
 	_, forgotten := a.core.Events()
-	var stateFile, stateFileError string
-	if s, ok := a.server.(interface{ StateFile() (path, problem string) }); ok {
-		stateFile, stateFileError = s.StateFile()
-	}
+	stateFile, stateFileError := a.server.StateFile()
 	var sharedSerial any
 	var sharedError string
-	if s, ok := a.server.(interface{ SharedStatus() (int64, string, bool) }); ok {
-		if serial, fault, configured := s.SharedStatus(); configured {
-			sharedSerial, sharedError = uint64(serial), fault
-		}
+	if serial, fault, configured := a.server.SharedStatus(); configured {
+		sharedSerial, sharedError = uint64(serial), fault
 	}
 	return &snapshot[routerView]{[]routerView{{
 		RouterStats:         stats,
