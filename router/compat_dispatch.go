@@ -22,9 +22,7 @@ const (
 
 // isDispatch reports whether a peer router's open frame identifies it as Qpid Dispatch.
 func (p *remotePeer) isDispatch() bool {
-	v, _ := p.properties.Get(amqp.Symbol("version"))
-	version, _ := v.(string)
-	return !p.lists && strings.HasPrefix(version, "1.")
+	return !p.lists && strings.HasPrefix(p.text("version"), "1.")
 }
 
 func (l *link) leadsToDispatch() bool { return l.conn.remote.Load().dispatch }

@@ -311,7 +311,7 @@ var Kinds = []Description{
 		Remedy: "raise the limit of the user's group if it is too low"},
 	{Kind: SessionLimit, Meaning: "A client has all the sessions that `maxSessions` allows", Report: "-c",
 		Remedy: "if it needs another, make it end those that it no longer uses, or raise the limit"},
-	{Kind: ConnectionRefused, Meaning: "The policy has refused a connection", Report: "--failures", Doctor: Strict,
+	{Kind: ConnectionRefused, Meaning: "The router has refused a connection, usually by policy", Report: "--failures", Doctor: Strict,
 		Remedy: "correct the client or the policy"},
 	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Doctor: Strict,
 		Remedy: "correct the client's address, or the policy"},
