@@ -166,7 +166,7 @@ func (e *edge) activate() {
 				if report, ok := decodeRouteReport(m.Body); ok {
 					e.learnRoutes(report)
 				} else {
-					e.receiveUpdate(m.Body)
+					e.core.catalog.ApplyUplinkUpdate(m.Body)
 				}
 			}
 		})

@@ -28,7 +28,6 @@ type edgeDirectory struct {
 	pending  catalog.Pending // the records still to send
 	sending  bool
 	whenSent []func() // called when no record is pending or in flight
-	received bool     // an update has arrived from the interior router
 
 	hasBrokerPath bool // the interior router has offered capBrokerPath
 	searchRefused bool // the interior router's policy has refused a search of all topics
@@ -46,14 +45,6 @@ func (e *edge) startDirectory(a *amqp.Attach) {
 	e.directory = &edgeDirectory{pending: catalog.Pending{}, hasBrokerPath: a.OfferedCapabilities.HasSymbol(capBrokerPath)}
 	for rec := range due {
 		e.recordChanged(rec)
-	}
-}
-
-// receiveUpdate applies directory changes from the active interior router.
-func (e *edge) receiveUpdate(body any) {
-	e.core.catalog.ApplyUplinkUpdate(body)
-	if e.directory != nil {
-		e.directory.received = true
 	}
 }
 

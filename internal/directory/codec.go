@@ -17,7 +17,7 @@ type itemKind byte
 
 const (
 	itemHave       itemKind = iota + 1 // list id, stamp, flag site: the sender's state of a list
-	itemSummaryEnd                     // flag: the sender accepts no lists; if selective, the sum of the sites' lists
+	itemSummaryEnd                     // flag: the sender accepts no lists; with a site, the sum of the sites' lists
 	itemBegin                          // header, stamp, time at which it was forgotten, flag: all entries follow, and not only changes; flags site and online
 	itemEntry                          // key, entry
 	itemRemoval                        // key
@@ -29,7 +29,7 @@ const (
 	itemLocal                          // only in the file, after itemCommit: flag expired, the uplinks
 	itemRestricted                     // only in the file: this router is a restricted edge router
 
-	// The following items are only in a selective exchange; see Peer.SetSelective.
+	// The following items are only in the exchange between a site and its interior router.
 	itemAskSpan  // to a site: span
 	itemSameSpan // to a site: span, whose sums are equal
 	itemSums     // from a site: span, the sum of each child

@@ -61,7 +61,7 @@ func TestRandomEventsConverge(t *testing.T) {
 func (w *walk) step() {
 	i := w.random.IntN(len(w.routers))
 	r, other := w.routers[i], w.routers[(i+1+w.random.IntN(len(w.routers)-1))%len(w.routers)]
-	if r.site && r.uplink == nil && w.random.IntN(2) == 0 {
+	if r.edge && r.uplink == nil && w.random.IntN(2) == 0 {
 		w.dial(r, w.routers[[]int{0, len(w.routers) - 1}[w.random.IntN(2)]]) // the first and the last router are the hubs
 	}
 	note := func(event string) { w.events = append(w.events, r.Router+" "+event) }
@@ -98,7 +98,7 @@ func (w *walk) step() {
 		x := w.wires[w.random.IntN(len(w.wires))]
 		x.held = !x.held
 		w.events = append(w.events, fmt.Sprintf("%s-%s held: %v", x.ends[0].Router, x.ends[1].Router, x.held))
-	case event > 8 && r.site && (other.site || r.uplink != nil), event > 8 && other.site:
+	case event > 8 && r.edge && (other.edge || r.uplink != nil), event > 8 && other.edge:
 	case event > 8:
 		note("connects to " + other.Router)
 		w.dial(r, other)

@@ -14,8 +14,7 @@ import (
 
 // savedEdge returns an edge router whose lists use every field of the state file.
 func savedEdge(n *network) *router {
-	r, e := n.chain("A", "B"), n.add("E")
-	e.edge = true
+	r, e := n.chain("A", "B"), n.addSite("E")
 	n.connect(e, r[0])
 	h := &r[0].header
 	h.Term, h.Dispensable, h.Logs, h.Follows = 9, true, []string{"id", "log"}, []string{"other"}

@@ -50,7 +50,7 @@ func (d *Directory) Announcement(id ID) (_ Announcement, ok bool) {
 // is reachable, is starting or announces a list.
 type host struct {
 	reachable bool
-	placement Placement
+	atSite    bool           // see SetSite
 	starting  bool           // the broker waits for its replicas' sites; see ReplicaWait
 	announced []Announcement // the host's announcements; there are several while a new one replaces an old one
 

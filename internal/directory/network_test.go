@@ -23,7 +23,6 @@ type router struct {
 	*Directory
 	net       *network
 	edge      bool
-	site      bool // it is an edge router with a selective exchange
 	inUse     map[Key]bool
 	older     bool // it has a neighbour that exchanges no lists
 	confirmed []Confirmation
@@ -73,7 +72,7 @@ func (n *network) chain(ids ...string) (routers []*router) {
 func (r *router) boot(id string) {
 	r.told = map[queuelink.Host]Announcement{}
 	r.Directory = New(Config{
-		Router: id, Edge: r.site, Now: func() int64 { return r.net.now },
+		Router: id, Edge: r.edge, Now: func() int64 { return r.net.now },
 		InUse: func() map[Key]bool { return r.inUse }, HasOlderNeighbour: func() bool { return r.older },
 	})
 }
@@ -136,10 +135,6 @@ func (n *network) dial(from, to *router) *wire {
 		relations = [2]Relation{Uplink, Edge}
 	}
 	w := &wire{ends: [2]*router{from, to}, peers: [2]*Peer{from.AddPeer(to.Router, relations[0], ""), to.AddPeer(from.Router, relations[1], "")}}
-	if from.site {
-		w.peers[0].SetSelective()
-		w.peers[1].SetSelective()
-	}
 	n.wires = append(n.wires, w)
 	return w
 }
@@ -197,7 +192,7 @@ func (r *router) component() []*router {
 
 // isToldOf reports whether r gets the records about the broker of another router that it can reach.
 func (r *router) isToldOf(other *router) bool {
-	return !r.site || !other.site || r == other || slices.ContainsFunc(r.net.wires, func(w *wire) bool {
+	return !r.edge || !other.edge || r == other || slices.ContainsFunc(r.net.wires, func(w *wire) bool {
 		return w.ends[0] == r && w.peers[1].Watches(other.header.Host)
 	})
 }
@@ -215,8 +210,8 @@ func (n *network) flood() (changed bool) {
 				r.SetAnnounced(r.told[host].Record(host), false)
 				r.SetAnnounced(a.Record(host), true)
 				r.SetReachable(host, a.ID != "")
-				if other.site {
-					r.SetPlacement(host, AtSite)
+				if other.edge {
+					r.SetSite(host, true)
 				}
 				r.told[host], changed = a, true
 			}

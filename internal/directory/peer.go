@@ -42,8 +42,7 @@ type Peer struct {
 	pending  map[ID]struct{}
 	asking   map[ID]struct{} // the lists whose versions and digests must be sent to the peer again
 
-	selective      bool            // see SetSelective
-	comparison     comparison      // only at the interior router of a selective site, like the next three
+	comparison     comparison      // only at the interior router of a site, like the next three
 	watched        map[ID]struct{} // the subjects of the site's watches
 	unanswered     map[ID]struct{} // the subjects whose state has yet to be sent
 	removed        map[ID]struct{} // the lists whose removal has yet to be sent
@@ -52,7 +51,7 @@ type Peer struct {
 	unknownWatches  map[ID]struct{} // the watched subjects that the interior router did not know when the watch began
 	allWatchedUntil int64           // until when the interior router ignores a change to the site's watch of all brokers
 
-	// has holds the peer's lists, as far as this router knows. For a selective site, it omits the
+	// has holds the peer's lists, as far as this router knows. For a site, it omits the
 	// unwatched lists of other sites whose names that site already has.
 	has          map[ID]stamp
 	summarized   bool // the peer's summary has arrived
@@ -86,10 +85,11 @@ func (d *Directory) AddPeer(router string, r Relation, sponsor string) *Peer {
 	p := &Peer{d: d, router: router, relation: r, sponsor: sponsor, pending: map[ID]struct{}{}, asking: map[ID]struct{}{}, has: map[ID]stamp{}}
 	p.watched, p.unanswered, p.removed, p.changedWatches = map[ID]struct{}{}, map[ID]struct{}{}, map[ID]struct{}{}, map[ID]struct{}{}
 	p.unknownWatches = map[ID]struct{}{}
-	d.peers[p], d.fullPeers[p] = struct{}{}, struct{}{}
+	d.peers[p] = struct{}{}
+	setMember(d.fullPeers, p, r != Edge)
 	d.edgePeers.set(router, p, r == Edge)
 	if r == Uplink {
-		d.setUplink(p)
+		d.uplink = p
 	}
 	p.wake()
 	return p
@@ -290,17 +290,17 @@ func (p *Peer) catchUp() {
 }
 
 // review adds a list to p.out if the peer lacks it. If this router has removed or expired the list
-// of a site, it schedules the removal for a selective site.
+// of a site, it schedules the removal for a site.
 func (p *Peer) review(id ID) {
 	l, has := p.d.lists[id], p.has[id]
 	delete(p.removed, id)
-	if p.isSelectiveEdge() && has.site && !has.forgotten && (l == nil || (l.expired && has.less(l.stamp))) {
+	if p.relation == Edge && has.site && !has.forgotten && (l == nil || (l.expired && has.less(l.stamp))) {
 		p.removed[id] = struct{}{}
 		delete(p.has, id)
 	} else if l != nil && p.lacks(l) {
 		p.queueUpdate(l)
 	}
-	if p.hasNamesOf(l) || (l == nil && p.isSelectiveEdge()) {
+	if p.hasNamesOf(l) || (l == nil && p.relation == Edge) {
 		delete(p.has, id)
 	}
 }
@@ -313,9 +313,9 @@ func (p *Peer) lacks(l *list) bool {
 	case l.expired || p.takesNoLists || p.hasNamesOf(l):
 		return false
 	case l.forgotten:
-	case p.isSelectiveEdge() && l.site && has.forgotten && p.d.isOnline(l.ID): // the site has forgotten the list, and is not told that its broker is online
+	case p.relation == Edge && l.site && has.forgotten && p.d.isOnline(l.ID): // the site has forgotten the list, and is not told that its broker is online
 		return true
-	case p.isSelectiveEdge() && known && has.site != l.site && !l.less(has):
+	case p.relation == Edge && known && has.site != l.site && !l.less(has):
 		return true
 	case p.relation == Uplink && !l.owned && !slices.Contains(l.uplinks, p.router): // an edge router's uplinks may be in different networks
 		return false
@@ -351,7 +351,7 @@ var errOrder = errors.New("an item is out of order")
 // peer. After an error the connection must be closed.
 func (p *Peer) Receive(message []byte) error {
 	p.wake()
-	if p.isSelectiveEdge() {
+	if p.relation == Edge {
 		defer p.applyWatches()
 	}
 	return eachItem(message, func(kind itemKind, r *reader) (err error) {
@@ -371,11 +371,11 @@ func (p *Peer) Receive(message []byte) error {
 			for _, l := range p.itemized() {
 				p.offer(l.ID)
 			}
-			if p.selective {
+			if p.relation != Interior {
 				p.comparison.stated = r.sum()
 				p.informed = p.informed || (p.comparison.stated.count > 0 && p.sponsor == "")
 			}
-			if p.isSelectiveEdge() {
+			if p.relation == Edge {
 				p.considerComparison()
 			}
 		case itemOnline:
@@ -438,7 +438,7 @@ func (p *Peer) receiveHave(id ID, s stamp) {
 	if l != nil {
 		p.offer(id)
 	}
-	if _, known := p.has[id]; known && p.isSelectiveEdge() && p.sponsor == "" && (s.site || (l != nil && l.site)) {
+	if _, known := p.has[id]; known && p.relation == Edge && p.sponsor == "" && (s.site || (l != nil && l.site)) {
 		p.ask(id) // the summary lacks the lists of other sites
 	}
 }
@@ -467,7 +467,7 @@ func (p *Peer) merge(u *update) {
 	case l != nil && l.owned:
 		d.defend(l, u)
 	case !p.accepts(l, u):
-		if p.selective && l != nil && l.forgotten != u.forgotten { // only the interior router sees whether the broker is online
+		if p.relation != Interior && l != nil && l.forgotten != u.forgotten { // only the interior router sees whether the broker is online
 			p.has[u.ID] = u.stamp
 			p.offer(u.ID)
 		}

@@ -25,22 +25,6 @@ type comparison struct {
 	startsAt int64             // when the comparison starts at the latest, while it waits for a donor
 }
 
-// SetSelective makes the exchange between a site and its interior router selective: the site gets
-// the names of all sites, but follows only the brokers that it uses. Both sides must call it before
-// the first message.
-func (p *Peer) SetSelective() {
-	p.selective = true
-	delete(p.d.fullPeers, p)
-	if p.relation == Uplink {
-		p.d.fullPeers[p] = struct{}{}
-		p.d.setUplink(p)
-	}
-}
-
-// isSelectiveEdge reports whether the peer is a site, seen from its interior router, that follows
-// only the brokers that it uses.
-func (p *Peer) isSelectiveEdge() bool { return p.selective && p.relation == Edge }
-
 // edgeRouter returns the id of the edge router, at either end of the connection.
 func (p *Peer) edgeRouter() string {
 	if p.relation == Uplink {
@@ -50,11 +34,13 @@ func (p *Peer) edgeRouter() string {
 }
 
 // isSummed reports whether a list is compared by sums, and is left out of the summaries.
-func (p *Peer) isSummed(l *list) bool { return p.selective && l.site && l.router() != p.edgeRouter() }
+func (p *Peer) isSummed(l *list) bool {
+	return p.relation != Interior && l.site && l.router() != p.edgeRouter()
+}
 
 // itemized returns the lists that the summary states one by one.
 func (p *Peer) itemized() (lists []*list) {
-	if !p.selective {
+	if p.relation == Interior {
 		for _, l := range p.d.lists {
 			lists = append(lists, l)
 		}
@@ -84,7 +70,7 @@ func (p *Peer) sumOf(s span) sum {
 
 // isComparing reports whether the peer is a site whose differences have not all been found.
 func (p *Peer) isComparing() bool {
-	return p.isSelectiveEdge() && (p.comparison.open == nil || len(p.comparison.open) > 0)
+	return p.relation == Edge && (p.comparison.open == nil || len(p.comparison.open) > 0)
 }
 
 // considerComparison starts the comparison with a site, unless it must wait for a donor. An
@@ -173,7 +159,7 @@ func (p *Peer) receiveComparison(kind itemKind, r *reader) error {
 	s := span(r.number())
 	_, asked := p.comparison.open[s]
 	switch fromSite := kind == itemSums || kind == itemStamps; {
-	case !p.selective, s < rootSpan, fromSite && !asked, !fromSite && p.relation != Uplink, kind == itemSums && s.isLeaf():
+	case p.relation == Interior, s < rootSpan, fromSite && !asked, !fromSite && p.relation != Uplink, kind == itemSums && s.isLeaf():
 		return errOrder
 	case kind == itemAskSpan:
 		p.send(p.describe(s))
@@ -216,10 +202,10 @@ func (d *Directory) publish(l *list, next stamp) {
 		return
 	}
 	for p := range d.peers {
-		if _, compared := d.sitePeers[p]; p.isSelectiveEdge() && next.site && !compared && !p.follows(l) {
+		if _, compared := d.sitePeers[p]; p.relation == Edge && next.site && !compared && !p.follows(l) {
 			continue
 		}
-		if _, known := p.has[l.ID]; !known && p.isSelectiveEdge() && old.site {
+		if _, known := p.has[l.ID]; !known && p.relation == Edge && old.site {
 			p.has[l.ID] = old
 		}
 		p.offer(l.ID)
@@ -244,7 +230,7 @@ func (p *Peer) hasNamesOf(l *list) bool {
 // receiveRemoval removes the list of a site because the interior router has removed it. A site that
 // follows the broker decides that itself.
 func (p *Peer) receiveRemoval(id ID) {
-	if l := p.d.lists[id]; l != nil && p.selective && p.relation == Uplink && p.d.isUnwatched(l) {
+	if l := p.d.lists[id]; l != nil && p.relation == Uplink && p.d.isUnwatched(l) {
 		delete(p.has, id)
 		p.d.remove(l)
 	}

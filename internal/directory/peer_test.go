@@ -22,8 +22,7 @@ func TestMerge(t *testing.T) {
 			n.expect("x", "queue wait / wait", r...)
 		},
 		"an uplink that lags does not replace a newer list": func(n *network) {
-			r, e := n.chain("A", "B"), n.add("E")
-			e.edge = true
+			r, e := n.chain("A", "B"), n.addSite("E")
 			r[0].put(named("old"), queue)
 			r[1].isolate()
 			n.connect(e, r[0])
@@ -68,8 +67,7 @@ func TestMerge(t *testing.T) {
 			n.expect("y", "queue A / A", r...)
 		},
 		"an edge router does not carry lists between networks": func(n *network) {
-			a, b, e := n.add("A").put(x, queue), n.add("B"), n.add("E")
-			e.edge = true
+			a, b, e := n.add("A").put(x, queue), n.add("B"), n.addSite("E")
 			n.connect(e.put(named("own"), queue), a)
 			e.isolate()
 			n.connect(e, b)
@@ -138,8 +136,7 @@ func TestReconnectionTransfersLittle(t *testing.T) {
 	testsize.Long(t)
 	const names, limit = 50_000, 100_000
 	n := newNetwork(t)
-	a, hub, e := n.add("A").fill(names), n.add("H"), n.add("E")
-	e.edge = true
+	a, hub, e := n.add("A").fill(names), n.add("H"), n.addSite("E")
 	n.connect(a, hub)
 	if w := n.connect(e, hub); w.sent[1] < 10*limit {
 		t.Fatalf("the first connection has carried only %d bytes", w.sent[1])
@@ -164,7 +161,7 @@ func TestReconnectionTransfersLittle(t *testing.T) {
 // QUEUE 2.10
 func TestRestrictedEdgeSendsNoLists(t *testing.T) {
 	n := newNetwork(t)
-	hub, e := n.add("H").put(named("x"), queue), n.add("E").put(named("own"), queue)
+	hub, e := n.add("H").put(named("x"), queue), n.addSite("E").put(named("own"), queue)
 	n.wires = append(n.wires, &wire{ends: [2]*router{e, hub}, peers: [2]*Peer{e.AddPeer("H", Uplink, ""), hub.AddPeer("E", Edge, "user")}})
 	n.settle()
 	n.expect("own", "ordinary", hub)

@@ -79,8 +79,7 @@ func TestObservedList(t *testing.T) {
 // QUEUE 2.9
 func TestObservedListReachesEdgesAndNewcomers(t *testing.T) {
 	n := newNetwork(t)
-	r, e, late := n.add("R"), n.add("E"), n.add("L")
-	e.edge = true
+	r, e, late := n.add("R"), n.addSite("E"), n.add("L")
 	e.SetRelayed(true)
 	n.connect(e, r)
 	r.reach(true)

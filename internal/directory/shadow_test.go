@@ -63,8 +63,7 @@ func TestReceipts(t *testing.T) {
 		},
 		"an edge router does not wait for a receipt that cannot arrive": func(n *network) {
 			a, b := shadow(n, func(*router) {})
-			e := n.add("E")
-			e.edge = true
+			e := n.addSite("E")
 			e.SetRelayed(true)
 			n.connect(e, b)
 			n.wires[0].held = true // records still pass, as through an older router

@@ -38,27 +38,13 @@ type watch struct {
 
 // siteState is what only an edge router has.
 type siteState struct {
-	// selective is set unless the latest interior router has told this router of all brokers, as
-	// earlier releases do.
-	selective bool
-	uplink    *Peer // the selective exchange with the interior router, or nil
-	watches   map[ID]*watch
-	awaited   map[ID]struct{} // the subjects of the watches with a deadline
-	expected  map[ID]struct{} // the lists that the interior router has reported as online, and whose records may be in flight
+	uplink   *Peer // the exchange with the interior router, or nil
+	watches  map[ID]*watch
+	awaited  map[ID]struct{} // the subjects of the watches with a deadline
+	expected map[ID]struct{} // the lists that the interior router has reported as online, and whose records may be in flight
 }
 
-// setUplink records that this edge router has a new exchange with an interior router.
-func (d *Directory) setUplink(p *Peer) {
-	if d.uplink = nil; p.selective {
-		d.uplink = p
-	}
-	if d.selective != p.selective {
-		d.selective, d.changes.All = p.selective, true
-		d.touchAllHosts()
-	}
-}
-
-// loseUplink records the end of the selective exchange with the interior router. A broker that this
+// loseUplink records the end of the exchange with the interior router. A broker that this
 // site has not watched may have been online until now, so its outage counts from now.
 func (d *Directory) loseUplink() {
 	for l := range d.sites.all(rootSpan) {
@@ -71,7 +57,7 @@ func (d *Directory) loseUplink() {
 
 // isRemoteSite reports whether this is a site that must watch the broker of a list to know its
 // state.
-func (d *Directory) isRemoteSite(l *list) bool { return d.selective && l.site && !d.isLocal(l.Host) }
+func (d *Directory) isRemoteSite(l *list) bool { return d.Edge && l.site && !d.isLocal(l.Host) }
 
 // isUnwatched reports whether the broker of a list may be online although this site has no route to
 // it, because it does not watch the broker or has just begun to.
@@ -88,7 +74,7 @@ func (d *Directory) IsUnwatched(h *Holder) bool { return len(h.Online) == 0 && d
 // reports whether the state of any of them is still awaited. Like the other methods that use
 // brokers, it must be repeated within WatchLifetime for as long as the use lasts.
 func (d *Directory) UseName(name string) (awaited bool) {
-	if !d.selective {
+	if !d.Edge {
 		return false
 	}
 	awaited = d.UseKey(Key{Name: name})
@@ -114,7 +100,7 @@ func (d *Directory) UseKey(key Key) (awaited bool) {
 
 // UseHost is like [Directory.UseName] for one broker, and for the other members of its cluster.
 func (d *Directory) UseHost(name queuelink.Host) (awaited bool) {
-	if !d.selective || d.isLocal(name) || (d.IsReachable(name) && d.ListAt(name) != "" && !d.IsSite(name)) {
+	if !d.Edge || d.isLocal(name) || (d.IsReachable(name) && d.ListAt(name) != "" && !d.IsSite(name)) {
 		return false
 	}
 	for _, l := range d.ofMember[name] {
@@ -136,7 +122,7 @@ func (d *Directory) UseAll() (awaited bool) { return d.UseList(allSites) }
 
 // UseList is like [Directory.UseName] for the broker of a list, which need not be known.
 func (d *Directory) UseList(subject ID) (awaited bool) {
-	if !d.selective {
+	if !d.Edge {
 		return false
 	}
 	w := d.watches[subject]
@@ -316,7 +302,7 @@ func (p *Peer) setWatched(subject ID, watched bool) {
 // takes the broker to be offline.
 func (p *Peer) receiveWatch(r *reader) {
 	subject, watched, has := ID(r.text()), r.flag(), r.siteStamp()
-	if r.err != nil || !p.isSelectiveEdge() || len(subject) > maxSubject || !p.admitWatch(subject, watched) {
+	if r.err != nil || p.relation != Edge || len(subject) > maxSubject || !p.admitWatch(subject, watched) {
 		return
 	}
 	p.setWatched(subject, watched)

@@ -54,6 +54,7 @@ func TestWaveSkipsASilentEdgeRouter(t *testing.T) {
 		n := newNetwork(t)
 		h, e := n.add("H").put(named("x"), queue), n.add("E")
 		e.edge = sponsor != "interior"
+		e.boot("E")
 		w := n.dial(e, h)
 		if sponsor == "alice" {
 			w.peers[1].sponsor = sponsor

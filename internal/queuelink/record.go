@@ -130,10 +130,5 @@ func ParseRecord(s string) (r Record, ok bool) {
 // NeedsRoute reports whether a record counts only while its router can be reached.
 func (k Kind) NeedsRoute() bool { return k == Online || k == Starting || k == ExternalShard }
 
-// NeedsLists reports whether a record is of use only to routers that exchange lists of names.
-func (k Kind) NeedsLists() bool {
-	return k == Serves || k == Capable || k == Starting || k == NeedsWaypoint
-}
-
 // IsRecord reports whether an address is in the name space of records, well formed or not.
 func IsRecord(address string) bool { return strings.HasPrefix(address, recordPrefix) }

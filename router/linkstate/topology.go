@@ -264,11 +264,3 @@ func (e *Engine) requestEagerly(n *node) {
 		n.eagerRequests++
 	}
 }
-
-// Synchronized reports whether the paths are up to date, and every reachable router has advertised
-// itself and has sent the link state and the addresses that it advertised.
-func (e *Engine) Synchronized() bool {
-	return !e.recompute && !slices.ContainsFunc(e.nodes, func(n *node) bool {
-		return n.outLink() != 0 && (len(n.ras) == 0 || n.lsSeq < max(1, n.raLSSeq) || n.mobileSeq < n.raMobileSeq)
-	})
-}

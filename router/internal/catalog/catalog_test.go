@@ -73,8 +73,6 @@ type testConn struct {
 
 func (c *testConn) Principal() gate.Principal     { return c.who }
 func (c *testConn) ExchangesLists() bool          { return false }
-func (c *testConn) IsSelective() bool             { return false }
-func (c *testConn) PassesPrivateLinks() bool      { return false }
 func (c *testConn) NoteFailure(what, _, _ string) { c.failures = append(c.failures, what) }
 
 const eastHost queuelink.Host = "east:b"

@@ -145,7 +145,7 @@ func (c *Catalog) TouchExternal() {
 // The edge router must support per-client links, be unrestricted, and belong to no tenant.
 func StatesExternal(edge Conn) bool {
 	who := edge.Principal()
-	return edge.PassesPrivateLinks() && !who.Trust.IsConfined() && who.Tenant == ""
+	return edge.ExchangesLists() && !who.Trust.IsConfined() && who.Tenant == ""
 }
 
 // onlineRecord returns the record whose origins give the route to an embedded broker or an external
@@ -262,7 +262,7 @@ func (c *Catalog) olderInteriorLeft() {
 }
 
 func isOlderInterior(conn Conn) bool {
-	return conn.Principal().Role != gate.Edge && !conn.PassesPrivateLinks()
+	return conn.Principal().Role != gate.Edge && !conn.ExchangesLists()
 }
 
 // checkSharing updates the SharedOut and SharedIn records, which make the clients of an external

@@ -288,7 +288,6 @@ type Lists interface {
 	AreCopies(a, b directory.ID) bool
 	IsSponsored(queuelink.Host) bool
 	IsSite(queuelink.Host) bool
-	IsLastResort(queuelink.Host) bool
 	IsUnwatched(*directory.Holder) bool
 	IsStarting(*directory.Holder) bool
 	IsFollower(*directory.Holder) bool

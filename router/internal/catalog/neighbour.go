@@ -14,10 +14,6 @@ type Conn interface {
 	// Principal returns the peer, whose container id is its router id.
 	Principal() gate.Principal
 	ExchangesLists() bool
-	// IsSelective reports whether both routers know the selective exchange between a site and its
-	// interior router (QUEUE 2.15).
-	IsSelective() bool
-	PassesPrivateLinks() bool
 	// NoteFailure records an incident about the peer and a name, which may be "".
 	NoteFailure(what, reason, name string)
 }
@@ -82,9 +78,6 @@ func (c *Catalog) HasLists() bool { return c.hasLists.Load() }
 func (c *Catalog) BeginExchange(conn Conn, relation directory.Relation) *directory.Peer {
 	who := conn.Principal()
 	p := c.names.AddPeer(who.Container, relation, who.Trust.Sponsor())
-	if relation != directory.Interior && conn.IsSelective() {
-		p.SetSelective()
-	}
 	if who.Trust.IsConfined() {
 		p.MayList = who.MayList
 	}

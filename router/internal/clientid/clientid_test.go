@@ -56,9 +56,9 @@ type network struct {
 	down      bool
 }
 
-func (n *network) UnixMilli() int64                   { return n.Now().Milliseconds() }
-func (n *network) Registrar() queuelink.Host          { return "R:b" }
-func (n *network) IsLastResort(h queuelink.Host) bool { return h == "Site:b" }
+func (n *network) UnixMilli() int64             { return n.Now().Milliseconds() }
+func (n *network) Registrar() queuelink.Host    { return "R:b" }
+func (n *network) IsSite(h queuelink.Host) bool { return h == "Site:b" }
 
 func (n *network) Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) func() {
 	if n.down {

@@ -65,7 +65,7 @@ type Forwarder interface {
 // A Directory says which broker's router is the registrar. The methods are those of package directory.
 type Directory interface {
 	Registrar() queuelink.Host
-	IsLastResort(queuelink.Host) bool
+	IsSite(queuelink.Host) bool
 }
 
 // A Registry is one router's state of unique client ids.

@@ -52,17 +52,17 @@ func (r *Registry) Accept(l Link, properties amqp.Raw, vouched bool) *Remote {
 		}
 	case !x.sendTo(host, claim):
 		x.end(queuelink.ErrNoRoute)
-	case !x.ended && r.isOwnHost(host) && r.names != nil && r.names.IsLastResort(host): // this site decides only until a hub can
+	case !x.ended && r.isOwnHost(host) && r.names != nil && r.names.IsSite(host): // this site decides only until a hub can
 		r.provisional[x] = struct{}{}
 	}
 	return x
 }
 
-// replaces reports whether the registrar takes the claims for a host. A router of an earlier release
-// addresses a site of this release although another host ranks higher. The redirected claim names
+// replaces reports whether the registrar takes the claims for a host. A router that has not yet
+// learned of a higher-ranking host addresses a site. The redirected claim names
 // the registrar, so no other router redirects it again.
 func (r *Registry) replaces(host queuelink.Host) bool {
-	return r.registrar != "" && r.names.IsLastResort(host) && !r.names.IsLastResort(r.registrar)
+	return r.registrar != "" && r.names.IsSite(host) && !r.names.IsSite(r.registrar)
 }
 
 // sendTo enters a claim in the table if host is at this router, and otherwise passes it on. It
