@@ -212,7 +212,7 @@ func parseHandedOver(b []byte) (key string, seq queue.Seq, m *queue.Message) {
 // for each message.
 const presettledMemory = 10 * 60 * 1000
 
-const cannotResume = "that cannot be resumed, such as a waypoint, a routed link or one behind an older router"
+const cannotResume = "that cannot be resumed, such as a waypoint, a routed link or one behind a router of Qpid Dispatch"
 
 // CheckHandover returns an error if a planned change of leader could lose or repeat messages, or
 // end a client's link.

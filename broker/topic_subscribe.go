@@ -419,7 +419,7 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 		s := queuelink.ParseSubscriber(a.Properties)
 		who.sponsor = s.Sponsor
 		who.instance = s.Instance
-		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // an older relay would pass on Since unchecked; see grantFor
+		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // Qpid Dispatch would pass on Since unchecked; see grantFor
 			who.since = s.Since
 		}
 	} else if n := k.topics.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {

@@ -53,6 +53,6 @@ var sharingCauses = map[string]string{
 	"topic":   "its node is a topic or stream, whose subscription ends with the link. Declare a queue in its place, or use a link route",
 	"node":    "the broker has not shown that private links are safe. If the node is a queue that lasts without consumers, set 'mode: queue'",
 	"limit":   "the broker allows no more consumers or links. Raise that limit, and create the autolink again",
-	"network": "an interior router is older, or an embedded queue, a service or a shared autolink serves the address too. Upgrade or remove that",
-	"clients": "some of them are at an older edge router, or use the waypoint itself. Upgrade that router, or give them another address",
+	"network": "an interior router is Qpid Dispatch, or an embedded queue, a service or a shared autolink serves the address too. Replace or remove that",
+	"clients": "some of them are at an edge router of Qpid Dispatch, or use the waypoint itself. Replace that router, or give them another address",
 }

@@ -66,11 +66,11 @@ func createAutoLink(a *Agent, k *entityKind, req *Request) (any, error) {
 			}
 		}
 	}
-	text := func(name, older string) string {
+	text := func(name, deprecated string) string {
 		if s := scalarText(body[name]); s != "" {
 			return s
 		}
-		return scalarText(body[older])
+		return scalarText(body[deprecated])
 	}
 	direction := text("direction", "dir")
 	switch {

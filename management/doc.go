@@ -37,7 +37,7 @@
 //
 // The agent applies the file's queues to the embedded brokers (broker_sections.go,
 // as internal/sections decides), and enters each in the router's queue directory
-// (directory.go). A queue gets a waypoint only once an older router, an exchange
+// (directory.go). A queue gets a waypoint only once Qpid Dispatch, an exchange
 // or an autolink needs it (waypoint.go). A request about another router's queue is
 // forwarded with the requester's rights (forward*.go), and a tenant is confined by
 // an allowlist of types and operations (tenant.go).

@@ -90,7 +90,7 @@ func (a *Agent) checkRightToForward(req *Request, to string) *Error {
 		return nil
 	}
 	if req.envelope != nil && !req.envelope.checked {
-		return &Error{StatusForbidden, "Your router has not checked your right to forward: state forwardTo in the request, at a router of release 0.4.0 or later"}
+		return &Error{StatusForbidden, "Your router has not checked your right to forward: state forwardTo in the request"}
 	}
 	rights := a.core.RightsOf(req.From.Connection)
 	if req.requester.Forwarded && req.requester.Restricted && (req.envelope == nil || rights == nil) {

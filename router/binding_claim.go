@@ -167,7 +167,7 @@ func (qb *queueBinding) reviewClaims() {
 	}
 	for _, lost := range slices.Clone(qb.lost) {
 		if !qb.isBeingClaimed(lost) {
-			lost.dropClaims("the broker no longer serves the link, or is of an earlier release")
+			lost.dropClaims("the broker no longer serves the link, or is behind a router of Qpid Dispatch")
 		}
 	}
 }

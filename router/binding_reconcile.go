@@ -125,7 +125,7 @@ func (qb *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *a
 	case bindstate.FailShared:
 		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 			"selectors and browsing are not supported on %q: it is served by a waypoint, because an external broker, "+
-				"an older router or a multicast address shares the queue's name", qb.name)}
+				"a router of Qpid Dispatch or a multicast address shares the queue's name", qb.name)}
 	case bindstate.FailQueueDeleted:
 		if qb.External {
 			return deleted("%q no longer gives each receiver its own link to the external broker")

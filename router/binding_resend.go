@@ -72,22 +72,22 @@ func (qb *queueBinding) expireAt(at int64) {
 
 // errRebound is the refusal for the waiting messages of a link that no longer leads to the queue.
 func (qb *queueBinding) errRebound() *amqp.Error {
-	if qb.External && qb.core.catalog.HasOlderInterior() {
+	if qb.External && qb.core.catalog.HasDispatchInterior() {
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-			"the message was not stored: an older router has joined the network, so %q has no private links, and its messages cannot wait for the broker", qb.name)}
+			"the message was not stored: a router of Qpid Dispatch has joined the network, so %q has no private links, and its messages cannot wait for the broker", qb.name)}
 	}
 	if qb.External {
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-			"the message was not stored: the autolinks of %q were deleted, or no longer give private links, for example because an older router has joined", qb.name)}
+			"the message was not stored: the autolinks of %q were deleted, or no longer give private links, for example because a router of Qpid Dispatch has joined", qb.name)}
 	}
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
 		"the message was not stored: the queue or topic %q was deleted, or has become a waypoint", qb.name)}
 }
 
-// hasOlderLink reports whether an attached link to a broker has no store id, as when an older
-// release is on its path. Such a link cannot be used to ask which messages of a lost link were
+// hasLinkViaDispatch reports whether an attached link to a broker has no store id, as when Qpid
+// Dispatch is on its path. Such a link cannot be used to ask which messages of a lost link were
 // enqueued.
-func (qb *queueBinding) hasOlderLink() bool {
+func (qb *queueBinding) hasLinkViaDispatch() bool {
 	return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up && bl.store.ID == "" })
 }
 

@@ -157,5 +157,5 @@
 //   - slow, for slow consumers: lockedConn.slow, outLink.stall and outLink.response
 //   - exchange, waypoint and join: core.exchanges, core.waypoints and core.join
 //
-// The files compat_*.go contain the code that only older routers need.
+// The files dispatch_*.go contain the code that only neighbours of Qpid Dispatch need.
 package router

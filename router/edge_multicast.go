@@ -4,7 +4,7 @@ import "hash/maphash"
 
 // A multicast that left on one uplink can return on the next, whose interior router does not know
 // where it came from. To avoid duplicates, the edge router marks the multicasts that its own
-// consumers have received (EDGE 3.11). Older routers show the mark to their clients, which may send
+// consumers have received (EDGE 3.11). Qpid Dispatch shows the mark to its clients, which may send
 // it again with a new message. A mark therefore applies only to one address, and only after a
 // change of uplink.
 

@@ -13,7 +13,7 @@ import (
 func TestEdgeSettlesBeforeDetach(t *testing.T) {
 	s := newSite(t, 1)
 	lc := s.connect(0).ends[1].c.lock()
-	lc.edgeSettlesFirst = false // as in older releases
+	lc.edgeSettlesFirst = false // as in Dispatch
 	lc.unlock()
 	rcv, snd := s.edge.peer(nil).receiver("q", 1), s.interiors[0].peer(nil).sender("q")
 	snd.send("seen")
@@ -23,7 +23,7 @@ func TestEdgeSettlesBeforeDetach(t *testing.T) {
 	wantDispositions(t, unseen, "released settled")
 }
 
-// TestRoutesReachOnlyEdgesThatAsk: an older edge router would not understand a report (EDGE 2.11).
+// TestRoutesReachOnlyEdgesThatAsk: a Dispatch edge router would not understand a report (EDGE 2.11).
 func TestRoutesReachOnlyEdgesThatAsk(t *testing.T) {
 	for _, desired := range []amqp.Raw{nil, directoryCapability, trackingCapabilities} {
 		g := newRig(t, func(o *Options) { o.Mode = Interior })

@@ -519,7 +519,7 @@ func TestAttachWithoutAnswer(t *testing.T) {
 		r.SetLinkRouting(lookupRouting{})
 		s.connect(0).ends[1].deaf = true
 		r.callCore(func(co *core) {
-			co.edge.learned.Unlisted() // as with an older interior router
+			co.edge.learned.Unlisted() // as with a Dispatch interior router
 			co.edge.active().roundTrip.Store(int64(line))
 		})
 		client := s.edge.peer(nil)

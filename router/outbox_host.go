@@ -66,7 +66,7 @@ func (bl *brokerLink) Loss() outbox.Loss {
 		loss.Answer = bl.inquiry.answer
 	}
 	loss.Final = loss.Answer != nil || (loss.OtherShards && !qb.awaitsHost())
-	loss.Older = bl.store.ID == "" || (loss.Final && qb.hasOlderLink())
+	loss.ViaDispatch = bl.store.ID == "" || (loss.Final && qb.hasLinkViaDispatch())
 	if bl.failure != nil && bl.failure.Condition == amqp.ErrCondResourceDeleted && queuelink.IsTemporary(qb.name) {
 		loss.Deleted = bl.failure
 	}

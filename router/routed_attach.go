@@ -475,7 +475,7 @@ func (l *Link) sendPendingDetach() {
 // properties and, between routers, its name.
 //
 // The first router writes the origin into the link's properties, replacing any origin that the peer
-// wrote there. Between routers, only the links of bridges carry one. An older router would pass on
+// wrote there. Between routers, only the links of bridges carry one. Qpid Dispatch would pass on
 // a client's forgery, but it also appends "@" to the name of every link that it takes from a
 // client. So an origin counts only on a link whose name has no "@".
 func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {

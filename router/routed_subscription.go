@@ -56,15 +56,15 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 		parts = queuelink.NameParts{}
 	}
 	name, known := onward.Name, []string(nil)
-	switch client, legacy, ok := parts.Names(onward.Name); {
+	switch client, asDispatch, ok := parts.Names(onward.Name); {
 	case !ok:
 	case to.opts.Role.OfRouters():
 		onward.Properties = parts.AddTo(rest)
 	case client == name:
 	case d.NamesByClient:
-		name, known = client, []string{name, client, legacy}
+		name, known = client, []string{name, client, asDispatch}
 	default:
-		known = []string{name, legacy}
+		known = []string{name, asDispatch}
 	}
 	if !to.product().FindsSubscriptions {
 		known = nil
@@ -106,7 +106,7 @@ func (x *linkChain) releaseSubscription() {
 // The last name is the name that 1.19 uses, which lacks the client id. It is accepted only if the
 // selectors match, because resuming with another selector would empty the subscription.
 func (x *linkChain) findSubscription(to *Conn, onward *amqp.Attach, names []string, next func()) {
-	legacy := len(names) == 1
+	asDispatch := len(names) == 1
 	switch {
 	case len(names) > 0 && !to.hasOwnReceiver(names[0]):
 	case len(names) > 1 || to.hasOwnReceiver(onward.Name):
@@ -120,7 +120,7 @@ func (x *linkChain) findSubscription(to *Conn, onward *amqp.Attach, names []stri
 		switch {
 		case refusal != nil && refusal.Condition != amqp.ErrCondNotFound:
 			x.giveUp(refusal)
-		case refusal != nil || (legacy && onward.Source != nil && selectorOf(found.Source) != selectorOf(onward.Source)):
+		case refusal != nil || (asDispatch && onward.Source != nil && selectorOf(found.Source) != selectorOf(onward.Source)):
 			x.findSubscription(to, onward, names[1:], next)
 		default:
 			onward.Name = names[0]

@@ -12,7 +12,7 @@ import (
 // A commit passes through the core and a control link, whereas a disposition goes straight to its
 // broker and can overtake the commit. An outcome that the client sends after a commit is therefore
 // marked as late, and the broker holds it until the commit has a result. The router then repeats
-// the outcome, because an older broker or router ignores the marked state.
+// the outcome, because an external broker or Qpid Dispatch ignores the marked state.
 
 // A lateDisposition is a client's disposition for a delivery that it has acknowledged in a
 // transaction whose commit is in progress. It takes effect only if the commit fails.

@@ -139,8 +139,8 @@ func TestConnectorToTheWrongListener(t *testing.T) {
 	}
 }
 
-// A router of an earlier release states no role, so only the refusal of its router link shows the mistake.
-func TestWrongListenerWithAnOlderPeer(t *testing.T) {
+// A router of Qpid Dispatch states no role, so only the refusal of its router link shows the mistake.
+func TestWrongListenerWithADispatchPeer(t *testing.T) {
 	p := newPeer(t)
 	r := start(t, section("router", "mode: interior", "id: A")+listenerL+section("connector", append(p.attrs(), "role: inter-router")...))
 	forbidden := &amqp.Error{Condition: "qd:forbidden", Description: "Connectivity to the node is forbidden"}

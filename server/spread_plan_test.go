@@ -31,7 +31,7 @@ func TestSpreadPlan(t *testing.T) {
 		"to the fewest":           {clusters: "fLLL", others: []memberView{at("A", 1), at("C", 0)}, want: spreadMove{"1", "mC"}, due: true},
 		"not to an unfit member":  {clusters: "LL", others: []memberView{unfit, at("C", 0)}, want: spreadMove{"0", "mC"}, due: true},
 		"no fit member":           {clusters: "LLL", others: []memberView{unfit}},
-		"only older releases":     {clusters: "LLL"},
+		"no member reports":       {clusters: "LLL"},
 		"another instead":         {clusters: "SL", others: []memberView{at("A", 0)}, want: spreadMove{"1", "mA"}, due: true},
 		"all stay":                {clusters: "SSS", others: []memberView{at("A", 0)}},
 		"after a change":          {clusters: "LL", others: []memberView{at("A", 0)}, unsettled: true, want: spreadMove{"0", "mA"}},
@@ -89,15 +89,15 @@ func TestSpreadingEnds(t *testing.T) {
 // QUEUE 9.7
 func TestCanTakeOver(t *testing.T) {
 	for name, change := range map[string]func(*cluster.Status){
-		"healthy":       func(*cluster.Status) {},
-		"older release": func(s *cluster.Status) { s.Spread = nil },
-		"draining":      func(s *cluster.Status) { s.Spread.Takes = false },
-		"catching up":   func(s *cluster.Status) { s.State = cluster.CatchUp },
-		"behind":        func(s *cluster.Status) { s.Applied-- },
-		"failed":        func(s *cluster.Status) { s.State = cluster.Failed },
-		"damaged":       func(s *cluster.Status) { s.Intact = false },
-		"full":          func(s *cluster.Status) { s.Full = true },
-		"compacting":    func(s *cluster.Status) { s.Compacting = true },
+		"healthy":     func(*cluster.Status) {},
+		"no report":   func(s *cluster.Status) { s.Spread = nil },
+		"draining":    func(s *cluster.Status) { s.Spread.Takes = false },
+		"catching up": func(s *cluster.Status) { s.State = cluster.CatchUp },
+		"behind":      func(s *cluster.Status) { s.Applied-- },
+		"failed":      func(s *cluster.Status) { s.State = cluster.Failed },
+		"damaged":     func(s *cluster.Status) { s.Intact = false },
+		"full":        func(s *cluster.Status) { s.Full = true },
+		"compacting":  func(s *cluster.Status) { s.Compacting = true },
 	} {
 		s := &cluster.Status{State: cluster.Ready, Applied: 10, Intact: true, Spread: &cluster.Spread{Takes: true}}
 		change(s)

@@ -40,8 +40,7 @@ func (m *Member) mayLackMessages() bool { return m.fsm.isIncomplete() && len(m.p
 
 // publishedDigests returns the store's recent hashes (see storeDigest), which the members compare
 // to detect a store that differs. A damaged store reports random hashes, because damaged members
-// may all lack the same message and must not outvote an intact member. Status.Damage alone is not
-// enough, because earlier releases ignore it.
+// may all lack the same message and must not outvote an intact member.
 func (s *fsm) publishedDigests() []storeDigest {
 	digests := s.recentDigests()
 	if s.damageLevel() > 0 {

@@ -37,7 +37,7 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 				return restartNode(), true
 			}
 			if ledTerm == 0 {
-				m.legacy.dropIfBefore(m.fsm.used.Load())
+				m.keptState.dropIfBefore(m.fsm.used.Load())
 			}
 			m.requestPromotion(node)
 			m.transferIfDiskFull(node)
@@ -96,9 +96,9 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 			cancel()
 			m.recheckLeadership()
 		})
-		t.previous, t.inherited = previous, m.legacy.begin(&previous, t.epoch, term)
+		t.previous, t.inherited = previous, m.keptState.begin(&previous, t.epoch, term)
 		m.opt.Lead(ctx, t)
-		m.legacy.end(cmp.Or(t.kept, t.inherited)) // if Lead opened no broker, the inherited value is kept
+		m.keptState.end(cmp.Or(t.kept, t.inherited)) // if Lead opened no broker, the inherited value is kept
 		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
 		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
 			m.handOverToAny(node, false)

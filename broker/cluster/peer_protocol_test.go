@@ -120,7 +120,7 @@ func TestAMemberOfAnotherClusterIsNoPeer(t *testing.T) {
 	eventually(t, "the turn to compact", func() bool { _, ok := m.compaction.take(); return ok })
 }
 
-// The refusal of an earlier release may come from another cluster, so only the status shows it.
+// A refusal without a commit index may come from another cluster, so only the status shows it.
 func TestOnlyAConfirmedRefusalStopsAMember(t *testing.T) {
 	t.Parallel()
 	var answer atomic.Value

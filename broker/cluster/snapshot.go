@@ -34,7 +34,7 @@ type snapshotRecord struct {
 }
 
 // snapshotChecksum is the key under which snapshot.json holds its checksum. It reuses a field that
-// Raft does not need in this file, because earlier releases refuse unknown keys.
+// Raft does not need in this file, because readers of this format refuse unknown keys.
 const snapshotChecksum checksumKey = "Size"
 
 func (s snapshotStore) write(at snapshotRecord) error {

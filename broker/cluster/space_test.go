@@ -32,7 +32,7 @@ func TestQuorumSpaceIsThatOfTheBestMajority(t *testing.T) {
 		{"both followers are full", 3, []*Status{full, full}, 0, true},
 		{"unapplied entries count", 3, []*Status{lagging, voter(50)}, 100, false},
 		{"non-voters do not count", 3, []*Status{learner, voter(50)}, 50, false},
-		{"older release", 3, []*Status{{Votes: true, State: Ready}, voter(50)}, unlimited, false},
+		{"a voter without a store", 3, []*Status{{Votes: true, State: Ready}, voter(50)}, unlimited, false},
 	} {
 		var q quorumSpace
 		q.update(tt.others, tt.members, func(index uint64) int64 { return int64(index) })
@@ -56,7 +56,7 @@ func TestResyncOnlyWhenItFreesSpaceSafely(t *testing.T) {
 		{"backlog too large", []*Status{leader(101), {State: Ready}}, false},
 		{"other follower is down", []*Status{leader(0)}, false},
 		{"other follower is full", []*Status{leader(0), {State: Ready, Full: true}}, false},
-		{"leader of an older release", []*Status{{State: Active}, {State: Ready}}, false},
+		{"leader without a store", []*Status{{State: Active}, {State: Ready}}, false},
 	} {
 		if got := resyncFreesSpace(own, tt.others, 3); got != tt.want {
 			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)

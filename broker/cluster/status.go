@@ -68,7 +68,7 @@ type Status struct {
 	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
 	Willing    bool           `json:",omitempty"` // its router would take over from a slow or unconfigured leader; unlike Spread.Takes, also with only one cluster
 	// Holds is the id of the broker run (epoch) whose in-memory state, such as temporary queues, it
-	// still has; 0 = none. A new leader may hand the leadership back to it; see legacy.
+	// still has; 0 = none. A new leader may hand the leadership back to it; see keptState.
 	Holds uint64 `json:",omitempty"`
 
 	// Spread is the router's report for distributing the leaders of its clusters; nil = it has one
@@ -113,7 +113,7 @@ func (m *Member) Status() Status {
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.publishedDigests()
 	s.SyncTime, s.Skew, s.Willing, s.Elections = new(m.syncTimes.Recent()), m.clock.Skew(), m.willing.Load(), m.termsEntered.Load()
 	peers := m.answeringPeers()
-	s.Timeout, s.Deposed, s.Holds = m.leaderTimeoutAmong(peers), m.depositions.countRecent(), m.legacy.claim(m.resignedTerm.Load())
+	s.Timeout, s.Deposed, s.Holds = m.leaderTimeoutAmong(peers), m.depositions.countRecent(), m.keptState.claim(m.resignedTerm.Load())
 	if node := m.raft.Load(); node != nil {
 		s.Slow = isSlow(*s.SyncTime, peers, countVoters(node))
 		s.Logged, s.Last = true, node.LastIndex()

@@ -131,8 +131,8 @@ func (r *Recorder) Define(q *queue.Queue, contents bool) {
 // just been turned on. It marks the queue as new to the other sites, so that a site that was
 // promoted meanwhile does not mistake it for a queue which that site has deleted.
 //
-// The marker is a definition that lists all messages as missing. Earlier releases ignore this
-// marker, whereas they would take flagNew to mean an unrelated queue.
+// The marker is a definition that lists all messages as missing. flagNew cannot serve, because
+// it means an unrelated queue.
 func (r *Recorder) Introduce(q *queue.Queue) {
 	d := *q.Definition
 	d.Missing, d.Until, d.Came = 1, q.Next(), nil

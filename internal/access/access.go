@@ -51,8 +51,8 @@ const (
 
 	// SomeAddresses says that the requester's sources or targets are restricted.
 	SomeAddresses
-	// NoTenant withholds nothing: it says that the requester is not a tenant. Routers before 0.5.0
-	// never set it, so their clients may be tenants.
+	// NoTenant withholds nothing: it says that the requester is not a tenant. Qpid Dispatch
+	// never sets it, so its clients may be tenants.
 	NoTenant
 )
 

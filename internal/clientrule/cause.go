@@ -13,7 +13,7 @@ const (
 	CutOff                   // the server has ended the link, or lost its route, while the client was working
 	Withdrawn                // the link was cut off, and the client has also closed it
 	Unseen                   // an edge router has closed the link before any consumer got the unsettled messages
-	Unexplained              // the route is lost, and an older router on it does not report whether the client failed
+	Unexplained              // the route is lost, and Qpid Dispatch on it does not report whether the client failed
 	TakenOver                // the client has attached again without closing the old link
 	TimedOut                 // the client has exceeded its queue's ackTimeout
 )

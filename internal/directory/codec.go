@@ -117,8 +117,8 @@ func appendProbe(b []byte, wave string, a Announcement, host queuelink.Host) []b
 	return appendItem(b, itemProbe, appendText(binary.AppendUvarint(appendText(appendText(nil, wave), a.ID), a.Version), host))
 }
 
-func appendAnswer(b []byte, wave string, older bool) []byte {
-	return appendItem(b, itemAnswer, appendFlag(appendText(nil, wave), older))
+func appendAnswer(b []byte, wave string, hasDispatch bool) []byte {
+	return appendItem(b, itemAnswer, appendFlag(appendText(nil, wave), hasDispatch))
 }
 
 func appendBegin(b []byte, l *list, whole, online bool) []byte {
@@ -219,7 +219,7 @@ func (r *reader) bytes() (b []byte) {
 func (r *reader) flag() bool   { return r.byte() != 0 }
 func (r *reader) text() string { return string(r.bytes()) }
 
-// lateFlag reads a flag that earlier releases do not write.
+// lateFlag reads a flag that a stored state file may lack.
 func (r *reader) lateFlag() bool { return len(r.b) > 0 && r.flag() }
 
 func (r *reader) sum() sum { return sum{r.number(), r.number()} }

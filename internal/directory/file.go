@@ -32,7 +32,7 @@ func (d *Directory) Save() (s Snapshot) {
 }
 
 // localFields encodes the fields of an itemLocal: the state of a list that is saved, but not sent
-// to peers. Release 0.3.0 ignores the trailing l.copies.
+// to peers. A stored file may lack the trailing l.copies.
 func (l *list) localFields() []byte {
 	b := appendTexts(appendFlag(nil, l.expired), l.uplinks)
 	for _, id := range l.copies {

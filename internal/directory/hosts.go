@@ -58,7 +58,7 @@ type host struct {
 	announcement Announcement
 	serves       []ID
 	current      bool // the announced version of the list has arrived, so the host's name records are redundant
-	stale        bool // the announced list has not arrived within completeAfter, as behind an older router
+	stale        bool // the announced list has not arrived within completeAfter, as behind Qpid Dispatch
 	staleAt      int64
 }
 
@@ -242,7 +242,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 
 // supersede removes a list derived from flooded records, which may be nil, in favour of the list
 // that its host announces. A restricted edge router's list replaces only the names that it has,
-// because the others may be those of an older router with the same id.
+// because the others may be those of a router with the same id behind Qpid Dispatch.
 func (d *Directory) supersede(observed, l *list) {
 	if observed == nil {
 		return

@@ -21,12 +21,12 @@ type network struct {
 // A router is a directory, and at most one broker.
 type router struct {
 	*Directory
-	net       *network
-	edge      bool
-	inUse     map[Key]bool
-	older     bool // it has a neighbour that exchanges no lists
-	confirmed []Confirmation
-	told      map[queuelink.Host]Announcement
+	net            *network
+	edge           bool
+	inUse          map[Key]bool
+	besideDispatch bool // it has a neighbour that exchanges no lists
+	confirmed      []Confirmation
+	told           map[queuelink.Host]Announcement
 
 	header  Header
 	names   map[Key]Entry
@@ -73,7 +73,7 @@ func (r *router) boot(id string) {
 	r.told = map[queuelink.Host]Announcement{}
 	r.Directory = New(Config{
 		Router: id, Edge: r.edge, Now: func() int64 { return r.net.now },
-		InUse: func() map[Key]bool { return r.inUse }, HasOlderNeighbour: func() bool { return r.older },
+		InUse: func() map[Key]bool { return r.inUse }, HasDispatchNeighbour: func() bool { return r.besideDispatch },
 	})
 }
 

@@ -175,7 +175,7 @@ func TestRestrictedEdgeSendsNoLists(t *testing.T) {
 	e.isolate()
 	e.SetRelayed(false)
 	if err := e.Forget(hub.header.ID); err != nil {
-		t.Errorf("behind an older router, Forget returns %v", err)
+		t.Errorf("behind a Dispatch router, Forget returns %v", err)
 	}
 }
 

@@ -98,8 +98,8 @@ func KeyOf(rec queuelink.Record) (_ Key, ok bool) {
 	return key, kindsOfRecords[rec.Kind] != 0
 }
 
-// Records returns the records by which a host tells older routers of an entry, in the order in
-// which they must learn them.
+// Records returns the records by which a host reports an entry to the routers behind Qpid Dispatch,
+// in the order in which they must learn them.
 func Records(host queuelink.Host, key Key, e *Entry) (records []queuelink.Record) {
 	topic, role := queuelink.Topic, map[Role]queuelink.Kind{Live: queuelink.Live, Draining: queuelink.Draining, Standby: queuelink.Standby}[e.Role]
 	if key.Template {
@@ -294,7 +294,7 @@ func (d *Directory) entryToList(s *source, h *host, key Key, removed bool) *Entr
 		old, template = l.entries[key], l.templateOf(key.Name)
 	}
 	e := s.heard[key].entry()
-	e.Topic = e.Topic || (old.Topic && !s.trusted) // an older router sends records in any order
+	e.Topic = e.Topic || (old.Topic && !s.trusted) // Qpid Dispatch passes on records in any order
 	if e.Topic && !s.trusted && !removed {
 		e.Use = max(e.Use, old.Use)
 	}

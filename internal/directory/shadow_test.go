@@ -66,7 +66,7 @@ func TestReceipts(t *testing.T) {
 			e := n.addSite("E")
 			e.SetRelayed(true)
 			n.connect(e, b)
-			n.wires[0].held = true // records still pass, as through an older router
+			n.wires[0].held = true // records still pass, as through a Dispatch router
 			acknowledge(a)
 			n.expect("x.y", "topic wait / B", b, e)
 			n.wait(completeAfter)

@@ -12,7 +12,7 @@ import (
 // Rival checks whether a restricted edge router uses the id of another router. It returns the host
 // of a list that has this router id but not this sponsor (the edge router's user and group), or "".
 // Lists derived only from flooded records are ignored: they may describe the edge router itself,
-// from an uplink to an older router.
+// from an uplink to Qpid Dispatch.
 func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 	for _, l := range d.ofRouter[router] {
 		if !l.forgotten && l.Author != ByObserver && l.ID != (Source{l.Host, sponsor}).ID() {

@@ -54,11 +54,11 @@ func TestRival(t *testing.T) {
 
 // QUEUE 2.10
 func TestSponsoredListReplacesOnlyItsOwnObservedNames(t *testing.T) {
-	for name, observed := range map[string][]string{"the edge router's own": {"x"}, "an older router's": {"x", "payroll"}} {
+	for name, observed := range map[string][]string{"the edge router's own": {"x"}, "a Dispatch router's": {"x", "payroll"}} {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t)
-			r, behindOlder := n.chain("H", "B"), n.add("C")
-			all := []*router{r[0], r[1], behindOlder}
+			r, behindDispatch := n.chain("H", "B"), n.add("C")
+			all := []*router{r[0], r[1], behindDispatch}
 			for _, each := range all {
 				for _, p := range []Presence{Present, Lost} {
 					for _, name := range observed {
@@ -73,7 +73,7 @@ func TestSponsoredListReplacesOnlyItsOwnObservedNames(t *testing.T) {
 				each.reach(true)
 			}
 			r[1].hear(Present, queuelink.Live)
-			behindOlder.hear(Present, queuelink.Live)
+			behindDispatch.hear(Present, queuelink.Live)
 			n.wait(2 * sweepInterval)
 			n.expect("x", "queue O / O", all...)
 			if got := len(r[1].Brokers()); got != len(observed) {

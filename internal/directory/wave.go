@@ -8,19 +8,19 @@ import "qdrouter/internal/queuelink"
 // answers any later probe at once.
 type wave struct {
 	Announcement
-	parent  *Peer // the peer that sent the first probe; nil at the router that has started the wave
-	waiting map[*Peer]struct{}
-	older   bool // a router that the wave has reached has a neighbour that exchanges no lists
-	endsAt  int64
+	parent      *Peer // the peer that sent the first probe; nil at the router that has started the wave
+	waiting     map[*Peer]struct{}
+	hasDispatch bool // a router that the wave has reached has a neighbour that exchanges no lists
+	endsAt      int64
 }
 
 // A Confirmation reports that all reachable routers can use a version of a broker's list; see
 // [Directory.Confirm].
 type Confirmation struct {
 	Wave string
-	// Older means that the network also has routers that exchange no lists. They, and the routers
+	// HasDispatch means that the network also has routers that exchange no lists. They, and the routers
 	// behind them, may not have the names yet.
-	Older bool
+	HasDispatch bool
 }
 
 const (
@@ -45,7 +45,7 @@ func (d *Directory) Confirm(id string, list ID) {
 }
 
 func (d *Directory) startWave(id string, a Announcement, host queuelink.Host, parent *Peer) {
-	w := &wave{Announcement: a, parent: parent, waiting: map[*Peer]struct{}{}, older: d.HasOlderNeighbour()}
+	w := &wave{Announcement: a, parent: parent, waiting: map[*Peer]struct{}{}, hasDispatch: d.HasDispatchNeighbour()}
 	d.setTimer(&w.endsAt, d.Now()+waveLifetime, func() { d.endWave(id) })
 	if l := d.lists[a.ID]; l == nil || d.isRemoteSite(l) {
 		d.UseList(a.ID)
@@ -92,9 +92,9 @@ func (p *Peer) receiveWave(kind itemKind, r *reader) {
 		if id != "" && id == p.probe {
 			p.probe, p.slow = "", p.isOverdue()
 		}
-		if older := r.flag(); w != nil && r.err == nil {
+		if hasDispatch := r.flag(); w != nil && r.err == nil {
 			delete(w.waiting, p)
-			w.older = w.older || older
+			w.hasDispatch = w.hasDispatch || hasDispatch
 		}
 		return
 	}
@@ -130,9 +130,9 @@ func (d *Directory) advanceWaves() {
 			continue
 		}
 		if w.parent == nil {
-			d.changes.Confirmed = append(d.changes.Confirmed, Confirmation{id, w.older})
+			d.changes.Confirmed = append(d.changes.Confirmed, Confirmation{id, w.hasDispatch})
 		} else {
-			w.parent.queueItem(appendAnswer(nil, id, w.older))
+			w.parent.queueItem(appendAnswer(nil, id, w.hasDispatch))
 		}
 		d.endWave(id) // no further probe is expected: every peer has received or sent one
 	}

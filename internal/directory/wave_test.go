@@ -12,21 +12,21 @@ import (
 func TestWave(t *testing.T) {
 	done := []Confirmation{{Wave: "w"}}
 	for name, c := range map[string]struct {
-		older bool
-		then  func(n *network, slow *wire)
-		want  []Confirmation
+		besideDispatch bool
+		then           func(n *network, slow *wire)
+		want           []Confirmation
 	}{
-		"the last router answers":   {false, func(_ *network, w *wire) { w.held = false }, done},
-		"the last router is lost":   {false, (*network).cut, done},
-		"it has an older neighbour": {true, func(_ *network, w *wire) { w.held = false }, []Confirmation{{"w", true}}},
-		"it answers too late":       {false, func(n *network, w *wire) { n.wait(waveLifetime); w.held = false }, nil},
+		"the last router answers":     {false, func(_ *network, w *wire) { w.held = false }, done},
+		"the last router is lost":     {false, (*network).cut, done},
+		"it has a Dispatch neighbour": {true, func(_ *network, w *wire) { w.held = false }, []Confirmation{{"w", true}}},
+		"it answers too late":         {false, func(n *network, w *wire) { n.wait(waveLifetime); w.held = false }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t)
 			r, last := n.chain("A", "B", "C"), n.add("D")
 			n.connect(r[2], r[0]) // a loop
 			slow := n.connect(last, r[2])
-			slow.held, last.older = true, c.older
+			slow.held, last.besideDispatch = true, c.besideDispatch
 			a := r[0].put(named("x"), queue)
 			a.Confirm("w", a.header.ID)
 			n.settle()

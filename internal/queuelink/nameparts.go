@@ -11,7 +11,7 @@ type NameParts struct {
 }
 
 // Names returns LINK@CLIENT and LINK@EDGE. ok is false if the parts do not fit the name.
-func (p NameParts) Names(name string) (client, legacy string, ok bool) {
+func (p NameParts) Names(name string) (client, asDispatch string, ok bool) {
 	if p.Link < 0 || p.Link >= p.Client || p.Client > len(name) || name[p.Link] != '@' {
 		return "", "", false
 	}

@@ -35,25 +35,24 @@ const (
 	TopicClaim    Kind = 'u' // the host claims the messages published to its topic of this name
 	TemplateClaim Kind = 'w' // the host claims the messages published to the topics of its template with this prefix
 
-	// The following kinds are about the brokers of edge routers (QUEUE 2.15). Routers up to release
-	// 0.4.0 ignore them.
+	// The following kinds are about the brokers of edge routers (QUEUE 2.15).
 	Site             Kind = 'i' // the host is at an edge router, and reports its durable subscriptions; the record has no name
 	SiteSubscription Kind = 'y' // the host has a durable subscription with this SubscriptionKey
 
 	// The following kinds describe the queues of external brokers (QUEUE 12.2). Only ExternalShard
 	// has a host.
-	ExternalOut   Kind = 'b' // an autolink gives the name's senders private links, whenever its broker is connected
-	ExternalIn    Kind = 'c' // as ExternalOut, for the name's receivers
-	ExternalShard Kind = 'f' // the host accepts per-client links for the name now
-	SharedOut     Kind = 'j' // the senders have another destination too, and so must use the waypoint
-	SharedIn      Kind = 'e' // the receivers have another source too
-	OlderRouter   Kind = 'k' // an interior router passes no per-client links; the record has no name
-	BrokerPath    Kind = 'g' // a router may pass sends to an external broker (SEC 12.7); the record has no name
+	ExternalOut    Kind = 'b' // an autolink gives the name's senders private links, whenever its broker is connected
+	ExternalIn     Kind = 'c' // as ExternalOut, for the name's receivers
+	ExternalShard  Kind = 'f' // the host accepts per-client links for the name now
+	SharedOut      Kind = 'j' // the senders have another destination too, and so must use the waypoint
+	SharedIn       Kind = 'e' // the receivers have another source too
+	DispatchRouter Kind = 'k' // an interior router is Qpid Dispatch, which passes no per-client links; the record has no name
+	BrokerPath     Kind = 'g' // a router may pass sends to an external broker (SEC 12.7); the record has no name
 )
 
 // OfExternal reports whether a record of kind k is about the queues of external brokers.
 func (k Kind) OfExternal() bool {
-	return k == ExternalOut || k == ExternalIn || k == ExternalShard || k == SharedOut || k == SharedIn || k == OlderRouter || k == BrokerPath
+	return k == ExternalOut || k == ExternalIn || k == ExternalShard || k == SharedOut || k == SharedIn || k == DispatchRouter || k == BrokerPath
 }
 
 // OfSite reports whether only the broker of an edge router has records of kind k.
@@ -115,7 +114,7 @@ func ParseRecord(s string) (r Record, ok bool) {
 		return r, host != "" && (name == AnySubscription || len(name) == subscriptionKeyLength)
 	case NeedsWaypoint:
 		return r, ok && host == ""
-	case OlderRouter, BrokerPath:
+	case DispatchRouter, BrokerPath:
 		return r, ok && host == "" && name == ""
 	case ExternalShard:
 		return r, r.Host.IsExternal() && name != ""

@@ -45,8 +45,7 @@ const (
 	Create      Action = "create"      // create the temporary node, which ends with the link
 
 	// Withdraw deletes a durable subscription if only links of the same attach
-	// ([TopicClient.Attempt]) have used it. It is sent as Find with an Attempt, because a broker of
-	// an earlier release subscribes a link whose action it does not know.
+	// ([TopicClient.Attempt]) have used it. It is sent as Find with an Attempt.
 	Withdraw Action = "withdraw"
 )
 

@@ -44,7 +44,7 @@ func TestReplacementDenialIsRecognized(t *testing.T) {
 	}
 }
 
-// A broker of an earlier release reads four fields, and must see an action that changes nothing.
+// The first four fields must state an action that changes nothing.
 func TestWithdrawalIsSentAsFind(t *testing.T) {
 	c := TopicClient{Container: "app", Name: "sub", Action: Withdraw, Attempt: "1"}
 	properties := c.Properties("user")

@@ -258,7 +258,7 @@ func (p Position) Split() (journal string, entry uint64) {
 const OwnedByCommit = "it has acknowledged a message that belongs to a commit in progress"
 
 // LateState returns the state that carries an outcome which has followed the commit of its
-// delivery's transaction (QUEUE 5.5). It is the state received with a third field, so older brokers
+// delivery's transaction (QUEUE 5.5). It is the state received with a third field, so other brokers
 // ignore it.
 func LateState(outcome amqp.Raw) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeReceived), Value: amqp.List{uint32(0), uint64(0), outcome}})

@@ -52,9 +52,9 @@ const (
 	// AbsentBrokerPatience is how long a router that has returned may take to reach its external
 	// broker.
 	AbsentBrokerPatience = SendPatience
-	// OlderInteriorMemory is how long a router remembers an interior neighbour that does not
-	// support per-client links to external brokers, after that neighbour has disconnected.
-	OlderInteriorMemory = SendPatience
+	// DispatchInteriorMemory is how long a router remembers an interior neighbour of Qpid Dispatch,
+	// which passes no per-client links to external brokers, after that neighbour has disconnected.
+	DispatchInteriorMemory = SendPatience
 	// Handover is how long a leader that steps down may take to store its in-memory state. The next
 	// leader must open before routers abandon their held messages, after SendPatience.
 	Handover = SendPatience / 2

@@ -20,10 +20,10 @@ type record struct {
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
 
-	// Shared is the newest shared text that was applied. A leader of release 0.4.0 drops it.
+	// Shared is the newest shared text that was applied. A record of release 0.4.0 lacks it.
 	Shared storedText `json:"shared,omitzero"`
 
-	// These tell an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops them.
+	// These tell an edit of a setting that drops messages from other edits. A record of release 0.2.0 lacks them.
 	Settings map[string]*sectionHistory `json:"settings,omitempty"` // by historyKey
 	Removed  []removedSection           `json:"removed,omitempty"`  // oldest first
 	// Since is like ReadAt, for the start of Settings and for each attempt to apply an edit of them. A file that was read earlier has no edits.

@@ -129,19 +129,19 @@ type Catalog struct {
 	hostedBrokers
 	externalQueues
 	feeds
-	uses            uses
-	subscriptions   subscriptionIndex
-	survey          topicSurvey
-	neighbours      map[string]map[Conn]struct{}            // the connections to other routers, by router id
-	olderNeighbours int                                     // the number of neighbour connections that exchange no lists
-	olderInteriors  int                                     // the number of connections to interior routers that pass no private links
-	confirmations   map[string]func(directory.Confirmation) // the callbacks of pending confirmations, by id; see newWave
-	inferences      map[string]*inference                   // the queues whose addresses have a consumer that is no known shard, by name
-	requested       map[string]struct{}                     // the queues that this router needs to reach by ordinary message routing
-	restricted      map[Conn]*waypointNeeds                 // the queues that each restricted edge router needs to reach that way
-	changedAt       map[queuelink.Host]time.Duration        // when each broker last went offline or came online
-	uplinkChangedAt time.Duration                           // when this edge router last lost or gained its uplink
-	prunedAt        time.Duration                           // when the old entries of changedAt were last removed
+	uses               uses
+	subscriptions      subscriptionIndex
+	survey             topicSurvey
+	neighbours         map[string]map[Conn]struct{}            // the connections to other routers, by router id
+	dispatchNeighbours int                                     // the number of neighbour connections that exchange no lists
+	dispatchInteriors  int                                     // the number of connections to interior routers that exchange no lists
+	confirmations      map[string]func(directory.Confirmation) // the callbacks of pending confirmations, by id; see newWave
+	inferences         map[string]*inference                   // the queues whose addresses have a consumer that is no known shard, by name
+	requested          map[string]struct{}                     // the queues that this router needs to reach by ordinary message routing
+	restricted         map[Conn]*waypointNeeds                 // the queues that each restricted edge router needs to reach that way
+	changedAt          map[queuelink.Host]time.Duration        // when each broker last went offline or came online
+	uplinkChangedAt    time.Duration                           // when this edge router last lost or gained its uplink
+	prunedAt           time.Duration                           // when the old entries of changedAt were last removed
 
 	// Pending work for the next call of Reconcile.
 	changed      map[string]struct{}
@@ -167,7 +167,7 @@ func New(h Host, cfg Config) *Catalog {
 		changed:       map[string]struct{}{},
 	}
 	c.external, c.shardNames = map[string]*externalName{}, map[queuelink.Host]string{}
-	c.names = directory.New(directory.Config{Router: c.home.ID, Edge: c.home.Edge, Now: c.now, InUse: c.keysInUse, HasOlderNeighbour: c.hasOlderNeighbour})
+	c.names = directory.New(directory.Config{Router: c.home.ID, Edge: c.home.Edge, Now: c.now, InUse: c.keysInUse, HasDispatchNeighbour: c.hasDispatchNeighbour})
 	return c
 }
 
@@ -222,7 +222,7 @@ func (c *Catalog) IsSettled() bool { return !c.reconcileDue }
 // reports the affected names to [Host.Changed].
 func (c *Catalog) Reconcile() {
 	c.update()
-	c.checkOlderInterior()
+	c.checkDispatchInterior()
 	result := Change{Names: c.changed, All: c.changedAll}
 	c.changed, c.changedAll, c.reconcileDue = map[string]struct{}{}, false, false
 	if result.All {
@@ -239,7 +239,7 @@ func (c *Catalog) Reconcile() {
 		c.checkWaypointUse(name)
 		c.checkSharing(name)
 	}
-	c.checkOlderNeighbours()
+	c.checkDispatchNeighbours()
 	c.host.Changed(result)
 	c.reviewUses()
 }

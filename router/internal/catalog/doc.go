@@ -9,9 +9,9 @@
 //
 // Names and reachability are distributed separately. Lists go from neighbour to neighbour, which
 // takes milliseconds and needs no routes. Records about brokers go with the routing protocol, so a
-// failover is as fast as routing. Records about names remain for older routers, and are the source
-// of a list for any broker that cannot send its own. A restricted edge router is treated as such a
-// broker, so it can state nothing but names.
+// failover is as fast as routing. Records about names cross routers of Qpid Dispatch, and are the
+// source of a list for any broker that cannot send its own. A restricted edge router is treated as
+// such a broker, so it can state nothing but names.
 //
 //   - lookup.go and temporary.go: lookups of names and routes
 //   - hosted.go, returning.go and survey.go: this router's own brokers
@@ -21,7 +21,7 @@
 //     a search asks
 //   - waypoint.go and sharing.go: which queues need a waypoint, and whose clients must use it
 //   - external.go: the queues of external brokers
-//   - compat.go: what only older routers need
+//   - dispatch.go: what only networks with Qpid Dispatch need
 //
 // An input changes the records at once, and posts one [Catalog.Reconcile] for any number of inputs.
 // That ends in [Host.Changed].

@@ -17,10 +17,10 @@ import (
 // routing reaches (QUEUE 12.2, 12.3).
 
 type externalQueues struct {
-	external    map[string]*externalName // the queues of external brokers, by name; changed with the catalog's lock held
-	hasExternal atomic.Bool
-	shardNames  map[queuelink.Host]string
-	olderUntil  time.Duration // until this time, an older interior neighbour that has disconnected still counts
+	external      map[string]*externalName // the queues of external brokers, by name; changed with the catalog's lock held
+	hasExternal   atomic.Bool
+	shardNames    map[queuelink.Host]string
+	dispatchUntil time.Duration // until this time, an interior neighbour of Qpid Dispatch that has disconnected still counts
 
 	hadBrokerPath bool // a BrokerPath record was seen; never cleared, as messages can wait for a lost router
 	uplinkIgnores bool // the interior router does not use this edge router's records
@@ -242,26 +242,26 @@ func (c *Catalog) reviewAbsences(x *externalName, name string) {
 	}
 }
 
-// checkOlderInterior tells the network whether an interior neighbour is too old to relay per-client
-// links to external brokers.
-func (c *Catalog) checkOlderInterior() {
-	c.setOrigin(queuelink.Record{Kind: queuelink.OlderRouter}, origin{}, (c.olderInteriors > 0 || c.host.Now() < c.olderUntil) && c.HasExternal())
+// checkDispatchInterior tells the network whether an interior neighbour is Qpid Dispatch, which relays
+// no per-client links to external brokers.
+func (c *Catalog) checkDispatchInterior() {
+	c.setOrigin(queuelink.Record{Kind: queuelink.DispatchRouter}, origin{}, (c.dispatchInteriors > 0 || c.host.Now() < c.dispatchUntil) && c.HasExternal())
 }
 
-// HasOlderInterior reports whether the network is known to have an interior router that is too old
-// to relay per-client links to external brokers.
-func (c *Catalog) HasOlderInterior() bool { return c.has(queuelink.OlderRouter, "") }
+// HasDispatchInterior reports whether the network is known to have an interior router of Qpid
+// Dispatch.
+func (c *Catalog) HasDispatchInterior() bool { return c.has(queuelink.DispatchRouter, "") }
 
-// olderInteriorLeft handles the loss of an interior neighbour that is too old to relay per-client
-// links to external brokers. The neighbour still counts for timing.OlderInteriorMemory, so that
-// clients need not move twice if it is only restarting.
-func (c *Catalog) olderInteriorLeft() {
-	c.olderInteriors--
-	c.olderUntil = c.host.Now() + timing.OlderInteriorMemory
-	c.host.After(timing.OlderInteriorMemory, c.checkOlderInterior)
+// dispatchInteriorLeft handles the loss of an interior neighbour of Qpid Dispatch. The neighbour
+// still counts for timing.DispatchInteriorMemory, so that clients need not move twice if it is only
+// restarting.
+func (c *Catalog) dispatchInteriorLeft() {
+	c.dispatchInteriors--
+	c.dispatchUntil = c.host.Now() + timing.DispatchInteriorMemory
+	c.host.After(timing.DispatchInteriorMemory, c.checkDispatchInterior)
 }
 
-func isOlderInterior(conn Conn) bool {
+func isDispatchInterior(conn Conn) bool {
 	return conn.Principal().Role != gate.Edge && !conn.ExchangesLists()
 }
 
@@ -275,7 +275,7 @@ func (c *Catalog) checkSharing(name string) {
 	if x := c.external[name]; x != nil {
 		use = c.host.WaypointUse(name)
 		ignored := c.uplinkIgnores && slices.Contains(c.originsOf(name, queuelink.ExternalOut, queuelink.ExternalIn), origin{})
-		both = c.hasUnexplained(x, name, use.Routers) || x.limited || ignored || c.HasOlderInterior() || !c.host.AllowsPrivateLinks(name)
+		both = c.hasUnexplained(x, name, use.Routers) || x.limited || ignored || c.HasDispatchInterior() || !c.host.AllowsPrivateLinks(name)
 		c.reviewAbsences(x, name)
 	} else if !c.has(queuelink.SharedOut, name) && !c.has(queuelink.SharedIn, name) {
 		return // only a name that was external has records to withdraw

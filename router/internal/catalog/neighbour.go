@@ -36,13 +36,13 @@ func isReachable(n Node) bool {
 func (c *Catalog) NeighbourOpened(conn Conn) {
 	addToSet(c.neighbours, conn.Principal().Container, conn)
 	if !conn.ExchangesLists() {
-		c.olderNeighbours++
+		c.dispatchNeighbours++
 	}
-	if isOlderInterior(conn) {
-		c.olderInteriors++
-		c.checkOlderInterior()
+	if isDispatchInterior(conn) {
+		c.dispatchInteriors++
+		c.checkDispatchInterior()
 	}
-	c.checkOlderNeighbours()
+	c.checkDispatchNeighbours()
 }
 
 // NeighbourClosed removes a connection to another router. It is called once for each
@@ -50,10 +50,10 @@ func (c *Catalog) NeighbourOpened(conn Conn) {
 func (c *Catalog) NeighbourClosed(conn Conn) {
 	removeFromSet(c.neighbours, conn.Principal().Container, conn)
 	if !conn.ExchangesLists() {
-		c.olderNeighbours--
+		c.dispatchNeighbours--
 	}
-	if isOlderInterior(conn) {
-		c.olderInteriorLeft()
+	if isDispatchInterior(conn) {
+		c.dispatchInteriorLeft()
 	}
 }
 

@@ -45,7 +45,7 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 		switch key, named := directory.KeyOf(rec); {
 		case rec.Kind == queuelink.BrokerPath: // any edge router may state this record, because it grants nothing
 		case rec.Kind.OfExternal():
-			if !StatesExternal(conn) || rec.Kind == queuelink.OlderRouter || (rec.Host != "" && owner != id) {
+			if !StatesExternal(conn) || rec.Kind == queuelink.DispatchRouter || (rec.Host != "" && owner != id) {
 				return
 			}
 		case rec.Host != "" && (owner != id || rec.Host != queuelink.NewHost(owner, broker)), key.Name != rec.Name:

@@ -36,7 +36,7 @@ func waypointRecord(name string) queuelink.Record {
 // message routing instead of a link for each client. The queue then needs a waypoint: links that
 // connect it to its address.
 func (c *Catalog) NeedsWaypoint(name string) bool {
-	c.checkOlderNeighbours()
+	c.checkDispatchNeighbours()
 	c.checkWaypointUse(name)
 	return c.records[waypointRecord("")] != nil || c.records[waypointRecord(name)] != nil ||
 		c.records[queuelink.Record{Kind: queuelink.External, Name: name}] != nil

@@ -97,7 +97,7 @@ type nextRegistrar struct{ *network }
 
 func (nextRegistrar) Registrar() queuelink.Host { return "Next:b" }
 
-// QUEUE 10.3: a router of an earlier release addresses the lowest host with topics.
+// QUEUE 10.3: a router that has not learned of a better host addresses a site.
 func TestClaimForASiteGoesToTheRegistrar(t *testing.T) {
 	for _, c := range []struct{ from, addressed, want queuelink.Host }{
 		{"Office:b", "Site:b", "R:b"},
@@ -122,7 +122,7 @@ type siteAsRegistrar struct{ *network }
 
 func (siteAsRegistrar) Registrar() queuelink.Host { return "Site:b" }
 
-// A router of an earlier release keeps addressing the site, so the router that has decided must end the claim.
+// The router of the client may keep addressing the site, so the router that has decided must end the claim.
 func TestChangeOfTheRegistrarFreesAnIDThatWasClaimedAtASite(t *testing.T) {
 	for router, first := range map[string]func(*network) Directory{
 		"R":    func(n *network) Directory { return n },

@@ -18,7 +18,7 @@ var ErrSharedSession = &amqp.Error{Condition: queuelink.SendInDoubt, Description
 
 // EndOfSender returns the error that makes the client's router reattach a sender whose link or
 // session the broker has ended. The result carries the cause for [RefusalIn] if a message may have
-// provoked that end (QUEUE 12.8). Older routers see only the outage.
+// provoked that end (QUEUE 12.8). Qpid Dispatch sees only the outage.
 func EndOfSender(cause *amqp.Error) *amqp.Error {
 	end := Outage(cause)
 	switch cause.Condition {

@@ -64,7 +64,7 @@ func (who Principal) MayUseBrokerAddress(written string) bool {
 
 // agentRefusal returns the setting that keeps the peer from sending to an address that names a
 // management agent, or "". A request to another router's agent carries only the permissions that
-// its user lacks, which earlier releases ignore. So only a peer that may change the whole network
+// its user lacks, which Qpid Dispatch ignores. So only a peer that may change the whole network
 // can reach another router's agent.
 func (who Principal) agentRefusal(home *address.Home, to address.Name) (setting string) {
 	if !access.NamesAgent(to.String()) {

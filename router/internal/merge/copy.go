@@ -101,7 +101,7 @@ func (m *merge) copyBatch(batch []queuelink.Subscription, done func(error)) {
 
 // noteCopy adds a subscription to m.copied if the answer shows that the other broker has it, and
 // otherwise returns an error. An "in use" error counts as success: a client has just created the
-// subscription, or uses it at an older broker.
+// subscription.
 func (m *merge) noteCopy(s *queuelink.Subscription, a Answer) error {
 	switch {
 	case a.Err != nil && !queuelink.IsInUse(a.Err):
@@ -165,5 +165,5 @@ func (m *merge) answerDeclared(s *queuelink.Subscription, action queuelink.Actio
 		return Answer{}
 	}
 	return Answer{Err: &amqp.Error{Condition: amqp.ErrCondNotAllowed,
-		Description: "it is a declared one. Declare it there too, after an upgrade if that broker runs an earlier release, or delete it"}}
+		Description: "it is a declared one. Declare it there too, or delete it"}}
 }

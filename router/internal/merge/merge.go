@@ -6,7 +6,7 @@
 // distributed transaction. Ranking the brokers is not enough to have every subscription at the
 // primary, since brokers may have run while disconnected. So each broker's list says which broker
 // has its subscriptions, and publishers wait while the lists disagree. The copies are made over
-// ordinary broker links, which brokers of earlier releases accept.
+// ordinary broker links.
 package merge
 
 import (

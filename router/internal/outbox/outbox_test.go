@@ -185,7 +185,7 @@ func TestFateOfAMessageWithoutALink(t *testing.T) {
 		"forgotten":       {loss: Loss{Answer: &queuelink.Numbers{}, Final: true}, after: timing.SendMemory, want: [2]string{doubt, "modified"}},
 		"unknown":         {loss: Loss{Answer: &queuelink.UnknownNumbers, Final: true}, want: [2]string{doubt, "modified"}},
 		"unanswered":      {after: timing.SendPatience, want: [2]string{doubt, "modified"}},
-		"older release":   {loss: Loss{Older: true}, want: [2]string{"modified", "modified"}},
+		"via Dispatch":    {loss: Loss{ViaDispatch: true}, want: [2]string{"modified", "modified"}},
 		"queue gone":      {refused: true, want: [2]string{doubt, "modified"}},
 		"temporary gone":  {refused: true, loss: Loss{Deleted: &amqp.Error{}}, want: [2]string{"amqp:not-found", "released"}},
 		"unsent":          {unsent: true, after: timing.SendPatience - 1},

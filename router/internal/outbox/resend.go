@@ -28,7 +28,7 @@ type Loss struct {
 	Host        queuelink.Host
 	Answer      *queuelink.Numbers // the numbers of the messages that the broker has enqueued; nil until it answers
 	Final       bool               // no further answer will arrive
-	Older       bool               // an earlier release is on the path, which cannot answer
+	ViaDispatch bool               // Qpid Dispatch is on the path, so the broker cannot answer
 	Repeat      bool               // the broker is external, and a duplicate is better than a rejection
 	Cause       *amqp.Error        // the error that ended a link to an external broker; may be nil
 	Refusal     *amqp.Error        // the error with which an external broker refused a message, or nil; see external.RefusalIn
@@ -230,7 +230,7 @@ func (p *pass) resolve(k *Message, loss Loss) {
 		k.state, k.repeats = waiting, k.repeats+1
 		k.suspect = k.suspect || loss.Refusal != nil
 		p.checkWaiting(k)
-	case loss.Older:
+	case loss.ViaDispatch:
 		p.end(k, stateFailed)
 	case p.refusal != nil && loss.Deleted != nil:
 		p.refuse(k, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: loss.Deleted.Description})

@@ -61,7 +61,7 @@ func encode(p amqp.Properties, body amqp.Map) []byte {
 const maxFieldSize = 600
 
 // DecodeRequest returns nil unless message is a request whose reply goes to a router. A client
-// therefore cannot get the text through a router of an older release, which would pass its request on.
+// therefore cannot get the text through a router of Qpid Dispatch, which would pass its request on.
 func DecodeRequest(message []byte) *Request {
 	replyTo, body := decode(message, MaxRequestSize)
 	q := &Request{ReplyTo: replyTo, ID: field[string](body, "id"), WantsText: field[bool](body, "wantsText")}

@@ -91,7 +91,7 @@ func TestRestrictedEdgeReconnects(t *testing.T) {
 	})
 }
 
-// stateRecords connects to an edge listener as an edge router of an older release, and sends records.
+// stateRecords connects to an edge listener as an edge router without lists, and sends records.
 func stateRecords(t *Simulation, port int, id string, records ...string) *Conn {
 	c, added := DialAs(t, port, id), amqp.List{}
 	for _, rec := range records {
@@ -202,8 +202,8 @@ func TestRestrictedEdgeWithTheIDOfAnotherEdge(t *testing.T) {
 	}
 }
 
-// QUEUE 2.9, 2.10: the id of an older router, whose list is observed, may be the restricted edge router's own.
-func TestRestrictedEdgeWithTheIDOfAnOlderRouter(t *testing.T) {
+// QUEUE 2.9, 2.10: the id of a Dispatch router, whose list is observed, may be the restricted edge router's own.
+func TestRestrictedEdgeWithTheIDOfADispatchRouter(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		hub, port := RestrictingHub(t)
@@ -213,15 +213,15 @@ func TestRestrictedEdgeWithTheIDOfAnOlderRouter(t *testing.T) {
 		site.ConnectTo(port)
 		Start(hub, other)
 		time.Sleep(10 * time.Second)
-		connectOlder := func() *Conn {
+		connectDispatch := func() *Conn {
 			return stateRecords(t, open, "E", "q/E:broker/payroll", "q/E:broker/site/jobs", "h/E:broker/")
 		}
-		older := connectOlder()
+		dispatch := connectDispatch()
 		Start(site)
 		time.Sleep(10 * time.Second)
 		expectFailure(t, hub, "give it a unique id")
 
-		older.Cut()
+		dispatch.Cut()
 		time.Sleep(5 * time.Minute)
 		for _, r := range []*Router{hub, other} {
 			r.ExpectWaiting("payroll")
@@ -229,11 +229,11 @@ func TestRestrictedEdgeWithTheIDOfAnOlderRouter(t *testing.T) {
 			site.ExpectQueued("site/jobs", "allowed")
 		}
 
-		connectOlder()
+		connectDispatch()
 		time.Sleep(10 * time.Second)
 		for _, row := range hub.Query(t, "knownBroker", "identity", "online") {
 			if observed := row["identity"] == "records@E:broker"; row["online"] != observed {
-				t.Errorf("only the older router's broker must be online: %v", row)
+				t.Errorf("only the Dispatch router's broker must be online: %v", row)
 			}
 		}
 	})

@@ -29,7 +29,7 @@ func TestWhyNamesTheOutageThatPausesAnAnonymousSender(t *testing.T) {
 	})
 }
 
-func TestRejectionNamesAnOlderRouter(t *testing.T) {
+func TestRejectionNamesADispatchRouter(t *testing.T) {
 	t.Parallel()
 	forWays(t, "", []way{ways[0], ways[2], ways[4]}, func(n *network) {
 		port := n.far.Listen(Attributes{"role": "inter-router"})
@@ -38,15 +38,15 @@ func TestRejectionNamesAnOlderRouter(t *testing.T) {
 		rest()
 		waiting := send(l, 0, 1)[0]
 		DialAs(n, port, "Old") // it offers no private links
-		if got := waiting.Outcome().String(); !strings.Contains(got, "older router") {
-			n.Errorf("the outcome does not name the older router: %s", got)
+		if got := waiting.Outcome().String(); !strings.Contains(got, "router of Qpid Dispatch") {
+			n.Errorf("the outcome does not name the Dispatch router: %s", got)
 		}
 	})
 }
 
-// A router that abandons a handshake sends an empty open and a close. If that counted as an older router, all clients would share one link
+// A router that abandons a handshake sends an empty open and a close. If that counted as a Dispatch router, all clients would share one link
 // to the broker, which fetches messages that they never see (QUEUE 12.3).
-func TestAbandonedHandshakeIsNoOlderRouter(t *testing.T) {
+func TestAbandonedHandshakeIsNoDispatchRouter(t *testing.T) {
 	t.Parallel()
 	forWays(t, "", []way{ways[0], ways[2]}, func(n *network) {
 		port := n.far.Listen(Attributes{"role": "inter-router"})

@@ -180,8 +180,8 @@ func TestFormerLeaderForgetsItsMessagesAfterAnotherEpoch(t *testing.T) {
 	})
 }
 
-// The second leader opens its broker, but commits nothing. Afterwards both have a legacy, and only the first has the message.
-func TestLeadershipReturnsToTheLatestLegacy(t *testing.T) {
+// The second leader opens its broker, but commits nothing. Afterwards both have kept a state in memory, and only the first has the message.
+func TestLeadershipReturnsToTheLatestKeptState(t *testing.T) {
 	t.Parallel()
 	Simulate(t, ms, func(t *Simulation) {
 		c, access := StartClusterAndAccess(t, TopicSection("news"))

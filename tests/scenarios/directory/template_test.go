@@ -80,7 +80,7 @@ func TestRemovedTemplateDrains(t *testing.T) {
 	}
 }
 
-// A template's link routes, which clients of older routers use, lead only to the embedded broker.
+// A template's link routes, which clients of Dispatch routers use, lead only to the embedded broker.
 func TestPeerNamedLikeTheBrokerGetsNoRoutedLinks(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {

@@ -52,8 +52,8 @@ func TestRequestBesideCompressedBulk(t *testing.T) {
 	}
 }
 
-// asOlderRelease returns a port that leads to another, and hides the capability for compression in both directions.
-func asOlderRelease(t *Simulation, to int) int {
+// withoutCompression returns a port that leads to another, and hides the capability for compression in both directions.
+func withoutCompression(t *Simulation, to int) int {
 	port := t.FreePort()
 	ln, err := t.Network.Host("relay").Listen(fmt.Sprint("127.0.0.1:", port))
 	if err != nil {
@@ -103,7 +103,7 @@ func TestCompressionIsNegotiated(t *testing.T) {
 					connector["websocketPath"] = "/"
 				}
 				if c.older {
-					connector["port"] = asOlderRelease(t, port)
+					connector["port"] = withoutCompression(t, port)
 				}
 				site.Sections = append(site.Sections, Section("connector", connector))
 				Start(hub, site)

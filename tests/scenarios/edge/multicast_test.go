@@ -54,7 +54,7 @@ func TestMulticastDoesNotReturnOnTheNextUplink(t *testing.T) {
 	}
 }
 
-// EDGE 3.11: older routers do not strip the mark, so their clients may send it again.
+// EDGE 3.11: Dispatch routers do not strip the mark, so their clients may send it again.
 func TestMarkedMulticastCanBeSentAgain(t *testing.T) {
 	t.Parallel()
 	for to, failsOver := range map[string]bool{"news": false, "news.other": true} {

@@ -13,7 +13,7 @@ import (
 
 const (
 	routed   = "site/billing"
-	unlisted = "site/orders" // a restricted edge router must look it up, as any must at an older interior router
+	unlisted = "site/orders" // a restricted edge router must look it up, as any must at a Dispatch interior router
 	later    = "site/later"  // has no link route at first
 	noRoute  = amqp.Symbol("qd:no-route-to-dest")
 )

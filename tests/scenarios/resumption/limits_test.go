@@ -169,7 +169,7 @@ func TestClosedConsumersLeaveWithinMaxReceivers(t *testing.T) {
 	})
 }
 
-// The long container id leaves no space for the binding, so the broker treats the link like one of an earlier release.
+// The long container id leaves no space for the binding, so the broker treats the link like one through Qpid Dispatch.
 func TestTemporaryQueueWithoutResumptionMovesAtOnce(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {

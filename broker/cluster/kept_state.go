@@ -14,9 +14,9 @@ import (
 // again before then can continue with them, so a new leader hands the leadership back to that
 // process (QUEUE 13.5).
 
-// A legacy holds the in-memory broker state from the last epoch that this process led, so that the
+// A keptState holds the in-memory broker state from the last epoch that this process led, so that the
 // state can be reused if the process leads again.
-type legacy struct {
+type keptState struct {
 	mu          sync.Mutex
 	cluster     string
 	epoch, term uint64 // the epoch and Raft term that the state is from; epoch is 0 if there is none
@@ -27,7 +27,7 @@ type legacy struct {
 // state kept from this process's last epoch. previous is the position of the last committed
 // operation. If it is in a later epoch than the kept value, the value is outdated and begin returns
 // nil.
-func (l *legacy) begin(previous *mark, epoch, term uint64) (inherited any) {
+func (l *keptState) begin(previous *mark, epoch, term uint64) (inherited any) {
 	l.dropIfBefore(previous)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -38,7 +38,7 @@ func (l *legacy) begin(previous *mark, epoch, term uint64) (inherited any) {
 
 // end stores the broker's in-memory state from the epoch (run of the broker) that has just ended.
 // value may be nil.
-func (l *legacy) end(value any) {
+func (l *keptState) end(value any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.value = value
@@ -49,7 +49,7 @@ func (l *legacy) end(value any) {
 
 // dropIfBefore discards the saved in-memory broker state if the log position at belongs to a later
 // epoch (run of a leader's broker), or to another cluster.
-func (l *legacy) dropIfBefore(at *mark) {
+func (l *keptState) dropIfBefore(at *mark) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if at.Cluster != l.cluster || at.Epoch > l.epoch {
@@ -60,7 +60,7 @@ func (l *legacy) dropIfBefore(at *mark) {
 // claim returns the id of the broker run (epoch) whose in-memory state this process holds, or 0.
 // Members report it as Status.Holds, so that a new leader can hand the leadership back. It is 0 if
 // the member handed over the leadership of that run's Raft term voluntarily.
-func (l *legacy) claim(resignedTerm uint64) uint64 {
+func (l *keptState) claim(resignedTerm uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.term == resignedTerm {
@@ -74,7 +74,7 @@ func (l *legacy) claim(resignedTerm uint64) uint64 {
 const maxReturns = 3
 
 // returnLeadership hands the leadership back to the member that still has the broker's most recent
-// in-memory state, such as temporary queues (see legacy), if the state is still valid and the
+// in-memory state, such as temporary queues (see keptState), if the state is still valid and the
 // member answers promptly.
 func (m *Member) returnLeadership(node *raft.Raft) {
 	used := m.fsm.used.Load().Epoch

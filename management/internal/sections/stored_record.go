@@ -1,6 +1,7 @@
 package sections
 
-// A leader of release 0.2.0 keeps only the Digests and ReadAt of a record. This file makes up for the failures and the history that it drops.
+// A record that release 0.2.0 has stored has only Digests and ReadAt. This file makes up for the
+// failures and the history that it lacks.
 
 // markIfNew gives a section that has failed an empty digest, unless it has been applied before.
 func (r *record) markIfNew(name string) {

@@ -7,28 +7,28 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has what only older routers need: those of release 0.2.0, which have records but
-// exchange no lists, and those of release 0.1.0 and of Qpid Dispatch, which have no directory.
+// This file serves networks with routers of Qpid Dispatch, which have no directory. They pass on
+// records as ordinary addresses, but no lists.
 
-// hasOlderNeighbour reports whether a router that exchanges no lists is connected.
-func (c *Catalog) hasOlderNeighbour() bool { return c.olderNeighbours > 0 }
+// hasDispatchNeighbour reports whether a router that exchanges no lists is connected.
+func (c *Catalog) hasDispatchNeighbour() bool { return c.dispatchNeighbours > 0 }
 
-// checkOlderNeighbours asks the network to make all queues reachable by ordinary message routing
-// while a neighbour is of an older release that exchanges no lists of names. Such a router cannot
+// checkDispatchNeighbours asks the network to make all queues reachable by ordinary message routing
+// while a neighbour is Qpid Dispatch, which exchanges no lists of names. Such a router cannot
 // say which queues it and the routers behind it need.
-func (c *Catalog) checkOlderNeighbours() {
-	c.setOrigin(waypointRecord(""), origin{}, c.inUse.Load() && c.hasOlderNeighbour())
+func (c *Catalog) checkDispatchNeighbours() {
+	c.setOrigin(waypointRecord(""), origin{}, c.inUse.Load() && c.hasDispatchNeighbour())
 }
 
 // capableRecord returns the record by which an interior router says that it exchanges the brokers'
-// lists of names, as older releases do not.
+// lists of names, as Qpid Dispatch does not.
 func capableRecord(router string) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.Capable, Host: queuelink.NewHost(router, "")}
 }
 
 // decidesSharing reports whether the origin o is trusted when it says, by an External record, that
-// a queue's address also has another destination. An older router may have inferred the record from
-// a stray consumer, so checkExternal treats its record like an unexplained consumer.
+// a queue's address also has another destination. Qpid Dispatch advertises a record for any consumer
+// of its address, so checkExternal treats its record like an unexplained consumer.
 func (c *Catalog) decidesSharing(o origin) bool {
 	switch o.kind {
 	case originNode:

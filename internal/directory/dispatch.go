@@ -6,13 +6,13 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file supports older routers. Release 0.2.0 sends records but no lists; release 0.1.0 and
-// Qpid Dispatch have no directory. records.go derives lists from the records of older brokers, as
-// it does for restricted edge routers.
+// This file serves networks with routers of Qpid Dispatch, which pass on records but no lists.
+// records.go derives a list from the records of each broker behind such a router, as it does for
+// restricted edge routers.
 
 // observedEdgeID returns the ID of the list that this router derives from a host's records while
-// the host announces a sponsored list. A restricted edge router may have reused the id of an older
-// router, so its records must not change the older router's observed list.
+// the host announces a sponsored list. A restricted edge router may have reused the id of a router
+// behind Qpid Dispatch, so its records must not change that router's observed list.
 func observedEdgeID(h queuelink.Host) ID { return ID("records-of-edge@" + h) }
 
 // Supports reports whether a flooded record about a queue, topic or subscription agrees with an entry in any

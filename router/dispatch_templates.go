@@ -6,11 +6,11 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// Routers without a directory (release 0.1.0 and Qpid Dispatch) reach the queues of a template
+// Routers of Qpid Dispatch have no directory, and reach the queues of a template
 // through link routes. This file keeps the links of other routers from taking those routes.
 
 // onlyTemplateRoute reports whether a name matches only a link route that this router need not use:
-// the best route is one that a queue template provides for older routers, and the directory knows
+// the best route is one that a queue template provides for Qpid Dispatch, and the directory knows
 // the name or no template covers it. sends says whether the peer is the sender.
 func (rl *routedLinks) onlyTemplateRoute(sends bool, name string) bool {
 	return rl.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || rl.core.catalog.Lookup(name) != nil)

@@ -9,6 +9,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
+// This file handles what other releases have stored, or must be able to read.
+
 // A versionedStore is shared with cluster members that may lack the newest stored format.
 type versionedStore interface {
 	RequireVersion(version int, feature string) error

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestLegacyLastsUntilALaterEpochCommits(t *testing.T) {
+func TestKeptStateLastsUntilALaterEpochCommits(t *testing.T) {
 	t.Parallel()
 	open := newEntry(entryOpenEpoch, 0, 0, 0)
 	firstOf := func(epoch uint64) entry { return newEntry(entryWhole, epoch, 1, 0) }
@@ -21,7 +21,7 @@ func TestLegacyLastsUntilALaterEpochCommits(t *testing.T) {
 		"a used epoch":         {[]entry{open, firstOf(2), open}, false, false},
 	} {
 		var s fsm
-		var l legacy
+		var l keptState
 		s.used.Store(new(mark))
 		index := uint64(0)
 		apply := func(e entry) any {
