@@ -16,11 +16,11 @@ const (
 
 // A List holds the addresses that a policy allows. A List is immutable and is shared by all users, so it allocates nothing per user.
 type List struct {
-	written   *itemSet  // matches the items as they are written
-	canonical *itemSet  // the items without what a Name lacks; the same set if none has that
-	explicit  *itemSet  // the canonical items that contain "::", or match everything
-	items     *[]string // the items as the configuration writes them; a pointer keeps List comparable
-	patterns  bool      // the items are patterns
+	written   *itemSet // matches the items as they are written
+	canonical *itemSet // the items without what a Name lacks; the same set if none has that
+	explicit  *itemSet // the canonical items that contain "::", or match everything
+	items     []string // the items as the configuration writes them
+	patterns  bool     // the items are patterns
 }
 
 // An itemSet matches a text against the items of a List.
@@ -86,7 +86,7 @@ func newList(items []string, everything string, compile func([]string) *itemSet)
 	for i, item := range items {
 		canonical[i] = Plain(item)
 	}
-	l := &List{written: compile(items), items: new(slices.Clone(items))}
+	l := &List{written: compile(items), items: slices.Clone(items)}
 	if l.canonical = l.written; !slices.Equal(items, canonical) {
 		l.canonical = compile(canonical)
 	}
@@ -161,7 +161,7 @@ func (l *List) HasText(text, user string) bool {
 
 // HasLiteral is like [List.HasText], but ignores the items with a wildcard. It scans the list.
 func (l *List) HasLiteral(text, user string) bool {
-	return l.HasText(text, user) && slices.ContainsFunc(*l.items, func(item string) bool {
+	return l.HasText(text, user) && slices.ContainsFunc(l.items, func(item string) bool {
 		return !strings.ContainsAny(item, "*#") && strings.Replace(item, UserToken, user, 1) == text
 	})
 }

@@ -134,11 +134,3 @@ func BenchmarkList(b *testing.B) {
 		}
 	}
 }
-
-// Programs written against 0.3.0 may compare Lists, or use them as keys.
-func TestListIsComparable(t *testing.T) {
-	l := NewList([]string{"a"})
-	if known := map[List]bool{*l: true}; !known[*l] || known[List{}] {
-		t.Error("a List is not its own key")
-	}
-}

@@ -53,7 +53,7 @@ type Link struct {
 	inDurable       bool // of the multi-frame delivery that is being received
 	inSkipped       bool // the rest of a delivery is being discarded
 
-	FlowProperties *Raw // a map for each of our flows, or nil; maintained by the owner. The pointer keeps Link comparable.
+	FlowProperties *Raw // a map for each of our flows, or nil; maintained by the owner. The pointer keeps Link small.
 
 	// Sending half.
 	deliveryCount Serial

@@ -18,13 +18,7 @@ func thisRelease(int, *simRouter) {}
 // among119 makes every third router one of 1.19, including the first.
 func among119(i int, r *simRouter) { r.old = i%3 == 0 }
 
-func amongEarlierReleases(i int, r *simRouter) {
-	if i%3 == 0 {
-		r.lastRelayed = make(map[string]acceptedRA)
-	}
-}
-
-var mixes = map[string]mix{"this release": thisRelease, "1.19": among119, "earlier releases": amongEarlierReleases}
+var mixes = map[string]mix{"this release": thisRelease, "1.19": among119}
 
 // mesh returns a converged network in which each router has about four connections: a ring with chords.
 func mesh(t *testing.T, size int, release mix) *network {

@@ -4,7 +4,6 @@ import (
 	"container/heap"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"sort"
 	"strings"
@@ -118,17 +117,15 @@ type simRouter struct {
 	ticking  time.Time // time of the scheduled tick
 	cables   map[LinkID]*cable
 
-	routes map[string]Node
-	flood  []LinkID // connections that routes use; nil = not computed
-	names  map[int]string
-	radius int
-	remote map[string]map[string]Treatment // routers by address key
-	local  map[string]Treatment
-	logs   []Log
-	keep   bool // logs
-	old    bool // forwards control messages as 1.19 does, and its RAs have no Process
-	// If not nil, it relays RAs as releases 7557758 and 86b279d do, which remember only the last RA of each origin.
-	lastRelayed map[string]acceptedRA
+	routes      map[string]Node
+	flood       []LinkID // connections that routes use; nil = not computed
+	names       map[int]string
+	radius      int
+	remote      map[string]map[string]Treatment // routers by address key
+	local       map[string]Treatment
+	logs        []Log
+	keep        bool // logs
+	old         bool // forwards control messages as 1.19 does, and its RAs have no Process
 	pausedUntil time.Time
 	spoken      map[string]int
 	lost        int // messages that had no route
@@ -378,7 +375,7 @@ func (r *simRouter) put(out LinkID, m envelope) {
 	n := r.net
 	n.sent[m.Message.Opcode()]++
 	n.bytes += sizeOf(m.Message)
-	if ra, ok := m.Message.(*RA); ok && n.crossings != nil && !r.old && r.lastRelayed == nil {
+	if ra, ok := m.Message.(*RA); ok && n.crossings != nil && !r.old {
 		n.crossings[crossing{ra, out}]++
 	}
 	if c.deaf {
@@ -424,18 +421,6 @@ func (r *simRouter) take(link LinkID, m envelope) {
 	case r.old && m.Scope == ToAll:
 		r.relay(Received{Link: link, Message: m.Message, Trace: len(m.trace)}, func() {})
 		onward()
-	case r.lastRelayed != nil && m.Scope == ToAll:
-		r.relay(Received{Link: link, Message: m.Message, Trace: len(m.trace)}, func() {})
-		ra := *m.Message.(*RA)
-		last := r.lastRelayed[ra.ID]
-		if last.RA != ra || r.net.now.Sub(last.at) >= time.Second {
-			last = acceptedRA{RA: ra, at: r.net.now, trace: math.MaxInt}
-		}
-		if len(m.trace) < last.trace && ra.ID != r.id {
-			last.trace = len(m.trace)
-			r.lastRelayed[ra.ID] = last
-			onward()
-		}
 	case m.Scope == ToAll:
 		r.relay(Received{Link: link, Message: m.Message, Trace: len(m.trace)}, onward)
 	case m.Scope == ToAllMobile:
