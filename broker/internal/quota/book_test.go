@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -139,5 +140,22 @@ func TestMessageWaitsOnlyIfSpaceCanBecomeFree(t *testing.T) {
 		if got := b.MayWait(&q, c.publish); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
+	}
+}
+
+func TestNearlyUsedQuotas(t *testing.T) {
+	var b Book
+	b.SetLimits(Limits{Memory: 2000, UserMemory: 1200, TenantMemory: 1000, TenantDisk: 100, UserQueues: 10})
+	b.Add(alice, Usage{Memory: 10, Disk: 100, Queues: 7})
+	b.Add(carol, Usage{Memory: 750, Disk: 74, Queues: 1})
+	b.Add("ann", Usage{Memory: 899, Disk: 100, Queues: 9})
+	var got []string
+	for _, l := range b.NearlyUsed() {
+		got = append(got, fmt.Sprint(l.Holder, " ", l.Setting, " ", l.Used, "/", l.Limit))
+	}
+	slices.Sort(got)
+	want := []string{"ann maxQueuesPerUser 9/10", `tenant "acme/" maxDiskPerTenant 100/100`, `tenant "other/" maxMemoryPerTenant 750/1000`}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
