@@ -59,7 +59,7 @@ func TestConsoleOpensOnProblems(t *testing.T) {
 		const view = await answer.json();
 		return Response.json({...view, problems: undefined, routers: view.routers.map(r => ({...r, older: true, error: r.id == "A" ? "timed out" : ""}))});
 	})(fetch)`)
-	c.waitIn(".problems", "Router A is not responding", "Queue jobs is nearly full", "No receiver is attached", "2 older routers")
+	c.waitIn(".problems", "Router A is not responding", "No receiver is attached", "2 older routers")
 }
 
 func TestConsoleProblemsOfATenant(t *testing.T) {

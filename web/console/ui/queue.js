@@ -18,7 +18,7 @@ import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
 /** @import { Go, Network, PageProps, Queue } from "./model.js" */
 
 /**
- * The attributes of a queue that the page shows. An older router lacks some.
+ * The attributes of a queue that the page shows.
  * @typedef {object} Settings
  * @property {boolean} durable
  * @property {boolean} waypoint
