@@ -44,7 +44,7 @@ type Clusters struct {
 
 type membership struct {
 	*Member
-	users string // a digest; "" = the router's release reports none
+	users string // a digest
 }
 
 // Add returns how a router differs from the first member of each of its clusters.
@@ -69,7 +69,7 @@ func compareMembers(cluster string, a, b membership) (found []Finding) {
 		found = append(found, PolicyDiffers.finding(problem.Warning, b.router, "",
 			"%s differ in their policy (%s), so a client's rights depend on its router", both, strings.Join(where, " ")))
 	}
-	if a.users != b.users && a.users != "" && b.users != "" {
+	if a.users != b.users {
 		found = append(found, UsersDiffer.finding(problem.Warning, b.router, "", "%s have different users, so some clients cannot fail over", both))
 	}
 	return found

@@ -78,8 +78,8 @@ func phaseOf(section client.Map, attribute string) string {
 	return "0"
 }
 
-// DefaultDistribution returns the distribution of the addresses that match no section, or "" for a
-// router before 0.5.0, which does not report it.
+// DefaultDistribution returns the distribution of the addresses that match no section, or "" for
+// Qpid Dispatch, which does not report it.
 func (s *Sections) DefaultDistribution() string { return s.reported }
 
 // HasWaypoint reports whether an operator has written a section with different phases.

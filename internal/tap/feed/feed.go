@@ -61,7 +61,7 @@ const (
 
 var entityType = config.LongName(tap.EntityType)
 
-// ErrTooOld is the reason why a router before 0.5.0, or of Qpid Dispatch, has no tap.
+// ErrTooOld is the reason why a router of Qpid Dispatch has no tap.
 var ErrTooOld = errors.New("it is an older version without taps")
 
 // Open starts a feed, and returns for each router why it is not tapped, or nil. The feed ends with

@@ -8,13 +8,12 @@ import (
 
 func TestDoctorNamesAutoLinksThatCanLoseMessages(t *testing.T) {
 	for rest, want := range map[string]string{
-		`"a", "in", "inactive", null, null`:     "",
-		`"queue/q", "in", "active", null, null`: "",
-		`"a", "in", "active", null, null`:       "Upgrade it",
-		`"a", "out", "active", null, null`:      "for q to b at router E can lose messages: sends are released",
+		`"in", "inactive"`: "",
+		`"in", "active"`:   "Upgrade it",
+		`"out", "active"`:  "for q to b at router E can lose messages: sends are released",
 	} {
-		f := routerWith(t, "", `"router.config.autoLink": {"attributeNames": ["address", "connection", "name", "direction", "operStatus", "mode", "sharedReason"],
-			"results": [["q", "b", `+rest+`]]}`)
+		f := fakeOf(t, `{"operations": {"GET-MGMT-NODES": []}, "router": {"attributeNames": ["id", "mode"], "results": [["E", "edge"]]},
+			"router.config.autoLink": {"attributeNames": ["address", "connection", "direction", "operStatus"], "results": [["q", "b", `+rest+`]]}}`)
 		var out strings.Builder
 		healthy, err := Doctor(t.Context(), f.open, "$management", Options{Now: time.Now}, &out)
 		if got := out.String(); err != nil || !healthy || !strings.Contains(got, want) || strings.Contains(got, "can lose") != (want != "") {

@@ -30,7 +30,7 @@ type RemoteTable struct {
 // selectsRouter reports whether the address of an agent names its router, as with the options -r and -d.
 func selectsRouter(agent string) bool { return access.NamesRouter(routing.NameOf(agent)) }
 
-// networkBrokers returns the reply to GET-ROUTERS, which is empty for a router of an earlier release.
+// networkBrokers returns the reply to GET-ROUTERS, which is empty for Qpid Dispatch.
 func networkBrokers(ctx context.Context, agent *client.Agent) (brokers []client.Map, err error) {
 	reply, err := agent.Invoke(ctx, "GET-ROUTERS", client.Map{{Key: "type", Value: config.LongName("queue")}}, nil)
 	if _, refused := errors.AsType[*client.StatusError](err); refused {

@@ -52,7 +52,7 @@ func (p *routerView) replicatedQueues() (table, error) {
 		t.heads = append(t.heads, c.head)
 	}
 	all, err := p.queryColumns("queue", append(shown, column{reads: "generateQueueEvents"}))
-	if err != nil || !all.has("site") {
+	if err != nil {
 		return t, err
 	}
 	for q := range all.all() {

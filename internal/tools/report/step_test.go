@@ -67,13 +67,14 @@ func suggestionsFor(t *testing.T, name string) (list []pasted) {
 		_, err := Doctor(t.Context(), f.open, "$management", opts, out)
 		return err
 	}
-	const addresses = `"router.address": {"attributeNames": ["name", "blockedReason"], "results": [[%s, %s]]}`
+	const addresses = `"router.address": {"attributeNames": ["name", "blockedReason"], "results": [[%s, %s]]}, ` + noProblems
 	blocked := fmt.Sprintf(addresses, quote("M0"+name), `{"code": "no-consumer", "text": "No receiver"}`)
 	add("why", blocked, doctor)
 	add("why", blocked, func(f *fakeRouter, out *strings.Builder) error {
 		return Trace(t.Context(), f.open, "$management", name, opts, nil, out)
 	})
-	add("name", fmt.Sprintf(`"knownBroker": {"attributeNames": ["name", "online", "awaitedCount"], "results": [[%s, false, 1]]}`, quote(name)), doctor)
+	add("name", fmt.Sprintf(`"knownBroker": {"attributeNames": ["name", "online", "awaitedCount"], "results": [[%s, false, 1]]}, %s`,
+		quote(name), brokerOffline(name, "A broker is offline", "")), doctor)
 	add("router", fmt.Sprintf(addresses, `"M0q"`, fmt.Sprintf(`{"code": "queue-full", "text": "Full", "router": %s}`, quote(name))),
 		func(f *fakeRouter, out *strings.Builder) error {
 			return Why(t.Context(), f.open, "$management", "q", opts, out)

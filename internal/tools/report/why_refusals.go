@@ -23,7 +23,7 @@ func refusedAddress(f client.Map) string {
 }
 
 // explainRefusals adds a reason for each refused link. If other clients use the address in the same direction, the refusal does not
-// explain a failure of the address, and is only a note. --doctor reports refusals with its own check.
+// explain a failure of the address, and is only a note. --doctor takes refusals from the routers' lists.
 func (d *diagnosis) explainRefusals() {
 	for _, r := range d.refusals {
 		why := reason{code: codeRefused, text: failureText(r.failure), router: r.at.router, option: r.at.targetOption(), severity: severityNormal}

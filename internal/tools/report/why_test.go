@@ -87,6 +87,7 @@ func TestLeaderThatCannotStore(t *testing.T) {
 	v, err := client.ParseJSON([]byte(`{
 		"operations": {"GET-MGMT-NODES": []},
 		"router": {"attributeNames": ["id", "mode"], "results": [["A", "interior"]]},
+		` + noProblems + `,
 		"router.config.autoLink": {"attributeNames": ["address", "containerId"], "results": [["q", "b1"], ["well", "b2"]]},
 		"brokerMember": {"attributeNames": ["cluster", "status"], "results": [["c1", "ACTIVE"], ["c2", "ACTIVE"]]},
 		"brokerCluster": {"attributeNames": ["name", "broker", "status", "reason"], "results": [["c1", "b1", "ACTIVE", "no majority stores"], ["c2", "b2", "ACTIVE", null]]}

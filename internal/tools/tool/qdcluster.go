@@ -140,9 +140,7 @@ func (t *clusterTool) loadMembers(ctx context.Context) error {
 		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0, 0, 0}
 		m.behind, _ = row[7].(int64)
 		m.lastIndex, _ = row[8].(int64)
-		if i := table.Column("protocolVersion"); i >= 0 { // older routers do not have it
-			m.version, _ = row[i].(int64)
-		}
+		m.version, _ = row[9].(int64)
 		t.members = append(t.members, m)
 	}
 	if len(t.members) == 0 {

@@ -48,7 +48,7 @@ func (t *clusterTool) invoke(ctx context.Context, op, identity string, args clie
 // last operation.
 func (t *clusterTool) operationPending(ctx context.Context, identity string) (bool, error) {
 	table, err := t.agent.Query(ctx, config.LongName("brokerCluster"), nil, 0)
-	if err != nil || table.Column("pendingOperations") < 0 { // an older router reports only the member's state
+	if err != nil {
 		return false, err
 	}
 	for row := range table.All() {
@@ -58,8 +58,8 @@ func (t *clusterTool) operationPending(ctx context.Context, identity string) (bo
 		if n, _ := row[table.Column("pendingOperations")].(int64); n > 0 {
 			return true, nil
 		}
-		if i := table.Column("lastOperationError"); i >= 0 && row[i] != nil {
-			return false, client.Failf("ClusterError", "%v", row[i])
+		if failure := row[table.Column("lastOperationError")]; failure != nil {
+			return false, client.Failf("ClusterError", "%v", failure)
 		}
 	}
 	return false, nil

@@ -1,7 +1,6 @@
 package tool
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -149,9 +148,7 @@ func (s *replicaSite) promote(ctx context.Context, name string, force bool) erro
 	entityType, selected := "queue", func(q entityRow) bool { return q["name"] == name }
 	if bridge != nil {
 		entityType = "replicationBridge"
-		selected = func(q entityRow) bool { // an older router does not report which bridge feeds a queue
-			return q["broker"] == bridge["broker"] && cmp.Or(q["replicationBridge"], name) == name
-		}
+		selected = func(q entityRow) bool { return q["broker"] == bridge["broker"] && q["replicationBridge"] == name }
 	}
 	answer, err := s.agent.Invoke(ctx, "PROMOTE", append(entityProperties(entityType, name), client.Entry{Key: "force", Value: force}), nil)
 	if err != nil {
