@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/internal/problem"
+	"qdrouter/internal/queuelink"
 )
 
 // An Address is what the routers know about one address in use.
@@ -43,6 +44,9 @@ type Link struct {
 // Disagreements returns a finding for each way in which the routers that use the address disagree
 // about it.
 func (a *Address) Disagreements() []Finding {
+	if queuelink.IsRouterName(a.Name) {
+		return nil // each router chooses the settings of its own services, and no user can change them
+	}
 	found := a.bypassedWaypoints()
 	if a.HasQueue || a.IsTopic {
 		return found // the broker distributes their messages
