@@ -18,8 +18,8 @@ type Address struct {
 	IsTopic    bool
 	AutoLinked bool // an autolink leads to a container that it names
 	AutoLinks  Directions
-	// HasOlderSubscriber is set if a receiver's router has no topics, so no section would help it.
-	HasOlderSubscriber bool
+	// HasDispatchSubscriber is set if a receiver's router has no topics, so no section would help it.
+	HasDispatchSubscriber bool
 }
 
 // An Entry is one phase of an address in one router's address table.
@@ -100,7 +100,7 @@ func (a *Address) bypassedWaypoints() (found []Finding) {
 				continue
 			}
 			// A receiver that is attached directly to an embedded queue is not in the address table, and needs no section.
-			receives := l.Direction == "out" && l.Phase == own.egress && own.egress != want.egress && !a.HasOlderSubscriber && a.HasClientReceiver(e)
+			receives := l.Direction == "out" && l.Phase == own.egress && own.egress != want.egress && !a.HasDispatchSubscriber && a.HasClientReceiver(e)
 			sends := l.Direction == "in" && l.Phase == own.ingress && own.ingress != want.ingress && !a.HasQueue
 			if receives || sends {
 				found = append(found, AddressDiffers.finding(problem.Critical, l.Router, a.Name,

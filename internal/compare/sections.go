@@ -119,7 +119,7 @@ func disagreement(name string, a, b *Sections) Finding {
 }
 
 // AddressSections finds the sections on which routers disagree, before a client is affected. It
-// skips the names of embedded queues and topics, for which only older routers need a section.
+// skips the names of embedded queues and topics, for which only Dispatch routers need a section.
 func AddressSections(routers []*Sections, isHosted func(name string) bool) *Differences {
 	// The routers of a large network have few different configurations.
 	contents := map[string]bool{}

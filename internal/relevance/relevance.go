@@ -1,7 +1,7 @@
 // Package relevance decides which management entities concern one address (MG 4.2). A router applies it to a QUERY, so that
 // qdstat --why need not fetch the rows of all other addresses.
 //
-// Older routers return every row, so a tool must reach the same conclusions with and without the filter. When --why comes to read a
+// Qpid Dispatch returns every row, so a tool must reach the same conclusions with and without the filter. When --why comes to read a
 // row of another address, [Filter.Rows] must keep that row.
 package relevance
 

@@ -501,7 +501,7 @@ type tables struct {
 	storage                                       storageTables
 }
 
-// wantedColumns are the attributes to query, by entity type. If an older router rejects them, queryTables requests all attributes
+// wantedColumns are the attributes to query, by entity type. If a router rejects them, queryTables requests all attributes
 // instead.
 var wantedColumns = map[string][]string{
 	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount",

@@ -316,7 +316,7 @@ func (s *polledRouter) addLink(c *clientRow, l linkRow, r record) {
 	}
 	at := s.addressEntry(l.Address)
 	if _, tells := r.columns["blockedReason"]; !tells && l.Direction == "in" && l.Credit == 0 && l.Rate == 0 {
-		l.Why = "Sender " + l.Client + " has no credit; router " + s.id + " runs an older version that does not report the reason"
+		l.Why = "Sender " + l.Client + " has no credit; router " + s.id + " runs Qpid Dispatch, which does not report the reason"
 		at.why = &blockedReason{Code: "unknown", Text: l.Why}
 	}
 	s.links = append(s.links, l)

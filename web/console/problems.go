@@ -29,7 +29,7 @@ type problemRow struct {
 }
 
 func (s *polledRouter) updateProblems(t storageTables) {
-	s.problems, s.state.Older = nil, t["problem"] == nil
+	s.problems, s.state.IsDispatch = nil, t["problem"] == nil
 	t.forEach("problem", func(r record) {
 		s.problems = append(s.problems, problem.Read(s.id, func(attribute string) string {
 			if v := r.value(attribute); v != nil {

@@ -26,9 +26,9 @@ func TestTapUpdateIsBounded(t *testing.T) {
 	}
 }
 
-func TestTapNamesARouterThatIsTooOld(t *testing.T) {
-	const want = `{"tapped": 1, "untapped": [{"router": "B", "reason": "it is an older version without taps"}]}`
-	if got := string(client.AppendJSON(nil, tapStart(1, []untappedRouter{{"B", feed.ErrTooOld}}), client.OneLine)); got != want {
+func TestTapNamesADispatchRouter(t *testing.T) {
+	const want = `{"tapped": 1, "untapped": [{"router": "B", "reason": "it runs Qpid Dispatch, which has no taps"}]}`
+	if got := string(client.AppendJSON(nil, tapStart(1, []untappedRouter{{"B", feed.ErrUnsupported}}), client.OneLine)); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

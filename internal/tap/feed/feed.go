@@ -61,8 +61,8 @@ const (
 
 var entityType = config.LongName(tap.EntityType)
 
-// ErrTooOld is the reason why a router of Qpid Dispatch has no tap.
-var ErrTooOld = errors.New("it is an older version without taps")
+// ErrUnsupported is the reason why a router of Qpid Dispatch has no tap.
+var ErrUnsupported = errors.New("it runs Qpid Dispatch, which has no taps")
 
 // Open starts a feed, and returns for each router why it is not tapped, or nil. The feed ends with
 // ctx, but the caller must still close it.
@@ -112,7 +112,7 @@ func (f *Feed) create(ctx context.Context, r Router) error {
 	_, err := r.Agent.Create(ctx, entityType, f.name, attributes)
 	if mayLackType(err) {
 		if _, unlisted := r.Agent.Query(ctx, entityType, []string{"name"}, 1); mayLackType(unlisted) {
-			return ErrTooOld
+			return ErrUnsupported
 		}
 	}
 	return err

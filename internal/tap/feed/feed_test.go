@@ -49,11 +49,11 @@ func TestHalvesAreJoined(t *testing.T) {
 	}
 }
 
-func TestOlderRouterIsNamed(t *testing.T) {
-	for status, isOld := range map[int]bool{client.StatusNotFound: true, client.StatusBadRequest: true, client.StatusForbidden: false} {
+func TestDispatchRouterIsNamed(t *testing.T) {
+	for status, isDispatch := range map[int]bool{client.StatusNotFound: true, client.StatusBadRequest: true, client.StatusForbidden: false} {
 		agent := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) { return client.Reply{Status: status}, nil })
 		f, refusals := Open(t.Context(), []Router{{"R", agent}}, tap.Selection{Address: "a"})
-		if f.Close(); f.Tapped() != 0 || refusals[0] == nil || errors.Is(refusals[0], ErrTooOld) != isOld {
+		if f.Close(); f.Tapped() != 0 || refusals[0] == nil || errors.Is(refusals[0], ErrUnsupported) != isDispatch {
 			t.Errorf("status %d: the refusal is %v", status, refusals[0])
 		}
 	}

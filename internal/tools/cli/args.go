@@ -173,7 +173,7 @@ func flagsOf(set *pflag.FlagSet) []*pflag.Flag {
 }
 
 // lookupLong returns the flag with that name, or else the flags whose names start with it. Flags added since 1.19 match a prefix
-// only if no older flag does.
+// only if no flag of 1.19 does.
 func lookupLong(groups []Group, name string) []*pflag.Flag {
 	var old, added []*pflag.Flag
 	for flag := range allFlags(groups) {

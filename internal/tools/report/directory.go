@@ -39,7 +39,7 @@ func (p *routerView) queryWatchedBrokers() (*rows, error) {
 
 // readNameStatus returns what the router's directory has for an address, or nil.
 func (s *routerState) readNameStatus(address string) client.Map {
-	if s.older {
+	if s.isDispatch {
 		return nil
 	}
 	body, _ := s.agent.Read(s.ctx, client.Selector{Type: config.LongName("nameStatus"), Name: address}) // fails for an ordinary address

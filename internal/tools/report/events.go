@@ -27,9 +27,9 @@ type eventFeed struct {
 	*survey
 	events    []event           // events since the previous poll, oldest first
 	forgotten int64             // number of events that the routers have discarded
-	older     []string          // routers without events, whose log is shown instead
+	fromLog   []string          // routers without events, whose log is shown instead
 	lastEvent map[string]int64  // by router: the id of the newest event seen
-	lastLine  map[string]string // by older router: the newest log line seen
+	lastLine  map[string]string // by router in fromLog: the newest log line seen
 	day       string            // date of the last line printed
 }
 
@@ -76,7 +76,7 @@ func Events(ctx context.Context, open Open, agent string, opts Options, s Screen
 
 // poll fetches the new events of all routers.
 func (c *eventFeed) poll() error {
-	c.events, c.older, c.forgotten = nil, nil, 0
+	c.events, c.fromLog, c.forgotten = nil, nil, 0
 	for _, p := range c.routers {
 		if err := c.pollRouter(p); err != nil && (len(c.routers) == 1 || isDisconnected(err)) {
 			return err
@@ -101,7 +101,7 @@ func (c *eventFeed) pollRouter(p *routerView) error {
 		return err
 	}
 	if !own.has("eventsForgotten") {
-		c.older = append(c.older, p.router)
+		c.fromLog = append(c.fromLog, p.router)
 		return c.addLogLines(p)
 	}
 	n, _ := number(own.first().get("eventsForgotten"))
@@ -214,8 +214,8 @@ func (c *eventFeed) print(s Screen, first bool) {
 	if c.forgotten > 0 {
 		notes = append(notes, fmt.Sprintf("%d older events were discarded.", c.forgotten))
 	}
-	for _, id := range c.older {
-		notes = append(notes, fmt.Sprintf("Router %s is an older version without events: its latest log lines are shown instead.", id))
+	for _, id := range c.fromLog {
+		notes = append(notes, fmt.Sprintf("Router %s runs Qpid Dispatch, which has no events: its latest log lines are shown instead.", id))
 	}
 	for _, r := range c.unreachable {
 		notes = append(notes, fmt.Sprintf("Router %s was not queried: %s.", r.id, r.reason))
@@ -265,17 +265,17 @@ func (c *eventFeed) writeCSV(out io.Writer) {
 
 // writeJSON writes the events of one poll as a JSON document.
 func (c *eventFeed) writeJSON(s Screen) error {
-	events, older, unasked := []any{}, []any{}, []any{}
+	events, fromLog, unasked := []any{}, []any{}, []any{}
 	for _, h := range c.events {
 		events = append(events, append(client.Map{{Key: "router", Value: h.router}}, h.object...))
 	}
-	for _, id := range c.older {
-		older = append(older, id)
+	for _, id := range c.fromLog {
+		fromLog = append(fromLog, id)
 	}
 	for _, r := range c.unreachable {
 		unasked = append(unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.reason))
 	}
 	return writeDocument(s, "events", c.opts, client.Map{
-		{Key: "events", Value: events}, {Key: "forgotten", Value: c.forgotten}, {Key: "fromLog", Value: older}, {Key: "notKnown", Value: unasked},
+		{Key: "events", Value: events}, {Key: "forgotten", Value: c.forgotten}, {Key: "fromLog", Value: fromLog}, {Key: "notKnown", Value: unasked},
 	})
 }

@@ -71,8 +71,8 @@ Events
 	}
 }
 
-// The log of an older router is shown in place of events, with a note.
-func TestEventsOfOlderRouters(t *testing.T) {
+// The log of a Dispatch router is shown in place of events, with a note.
+func TestEventsOfDispatchRouters(t *testing.T) {
 	f := fakeOf(t, `{
 		"operations": {"GET-MGMT-NODES": [], "GET-LOG": [
 			["ROUTER_CORE", "info", "[C6] Connection Closed", "f.c", 1, 1796266800],
@@ -86,7 +86,7 @@ func TestEventsOfOlderRouters(t *testing.T) {
 	if err := Events(context.Background(), f.open, "$management", Options{Now: atThree}, Screen{Out: &out}); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(out.String(), "  router_core info    [C7] Connection Closed (2 times)\n\nRouter old is an older version without events") {
+	if !strings.Contains(out.String(), "  router_core info    [C7] Connection Closed (2 times)\n\nRouter old runs Qpid Dispatch, which has no events") {
 		t.Errorf("got\n%s", &out)
 	}
 }

@@ -36,7 +36,7 @@ func (p *routerView) printFailures(frame bool) error {
 // failureCounts are the router's counters that only --failures shows.
 const failureCounts = "linksRefused connectionsRefused connectionsFailed"
 
-// recentFailures returns the router's recent refusals and failures, newest first. It is empty for an older router.
+// recentFailures returns the router's recent refusals and failures, newest first. It is empty for Qpid Dispatch.
 func (p *routerView) recentFailures() ([]any, error) {
 	routers, err := p.query("router", nil, 0)
 	if err != nil {

@@ -126,7 +126,7 @@ func TestTextOfAFleetStaysShort(t *testing.T) {
 		"--doctor": {"Router S300 or the network", "routers checked: Hub, S000, ", "S018 and 281 more"},
 	} {
 		text := diagnoseWith(t, name, open, Options{Concurrent: true})
-		for _, want := range append(wanted, "180 more routers did not answer in time: S320, ", "S419 and 80 more", "281 more routers are an older version") {
+		for _, want := range append(wanted, "180 more routers did not answer in time: S320, ", "S419 and 80 more", "281 more routers run Qpid Dispatch") {
 			if !strings.Contains(text, want) {
 				t.Errorf("%s lacks %q:\n%s", name, want, text)
 			}

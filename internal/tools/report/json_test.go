@@ -137,7 +137,7 @@ func TestFailuresHaveAReportOfTheirOwn(t *testing.T) {
 		for _, opts := range []Options{{}, {Verbose: true}} {
 			with := run(t, withFailures(t, "full.json"), report, opts)
 			if without := run(t, newFakeRouter(t, "full.json"), report, opts); with != without {
-				t.Errorf("%s %+v prints\n%s\nwant the output for an older router:\n%s", report, opts, with, without)
+				t.Errorf("%s %+v prints\n%s\nwant the output for a Dispatch router:\n%s", report, opts, with, without)
 			}
 		}
 	}

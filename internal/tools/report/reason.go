@@ -131,8 +131,8 @@ func (r reason) nextStep() step {
 		return show("--clients", "the consumer's log should have the cause")
 	case codeIgnored:
 		return show("--clients", "selectors and durable subscriptions need a queue or a topic")
-	case codeOlderRouter:
-		return show("--clients", "connect the subscribers to an upgraded router, or upgrade the older one")
+	case codeDispatchRouter:
+		return show("--clients", "connect the subscribers to a qdrouter, or upgrade the Dispatch router")
 	case codeWildcard:
 		return show("--topics", "unsubscribe, and subscribe again with * or # under a topicTemplate")
 	case codeNotConnected:

@@ -40,7 +40,7 @@ const (
 	codeNotReading      reasonCode = "not-reading"
 	codeNotRouted       reasonCode = "not-routed"
 	codeNotStored       reasonCode = "not-stored"
-	codeOlderRouter     reasonCode = "older-router"
+	codeDispatchRouter  reasonCode = "older-router"
 	codeOtherSite       reasonCode = "other-site"
 	codePathLost        reasonCode = "path-lost"
 	codeQueueDrops      reasonCode = "queue-drops"
@@ -106,7 +106,7 @@ var reasonCodes = []codeRule{
 	{code: codeMergeFailed, blocks: true},
 	{code: codeMerging, blocks: true},
 	{code: codeOtherSite, blocks: true},
-	{code: codeOlderRouter},
+	{code: codeDispatchRouter},
 	{code: codeMismatch},
 	{code: codeForwardShards},
 	{code: codeNotRouted, blocks: true},

@@ -30,7 +30,7 @@ var rolloutStates = [...]struct{ value, heading string }{
 	rolloutApplied:      {"applied", "serial"},
 	rolloutMissing:      {"missing", "no shared file yet"},
 	rolloutUnconfigured: {"unconfigured", "no sharedConfiguration section"},
-	rolloutUnsupported:  {"unsupported", "older version without shared files"},
+	rolloutUnsupported:  {"unsupported", "Qpid Dispatch, without shared files"},
 	rolloutUnknown:      {"unknown", "not reached"},
 }
 
@@ -77,7 +77,7 @@ func (r unreachableRouter) rolloutEntry() rolloutEntry {
 	return rolloutEntry{router: r.id, state: rolloutUnknown, fault: r.reason}
 }
 
-// readRollout asks the router for its serial. Older routers omit the attributes that they lack (MG 4.2).
+// readRollout asks the router for its serial. Qpid Dispatch omits the attributes that it lacks (MG 4.2).
 func (p *routerView) readRollout() rolloutEntry {
 	var found *rows
 	err := p.failure

@@ -69,7 +69,7 @@ serial 7: 4 routers (Late, R, S, T)
 no shared file yet: 1 router (Empty)
   Empty: Router Empty has no shared file
 no sharedConfiguration section: 1 router (Own)
-older version without shared files: 1 router (Old)
+Qpid Dispatch, without shared files: 1 router (Old)
 not reached: 3 routers (Away, Silent, Tenant)
   Away: it has stopped or is disconnected
   Silent: it does not answer: no reply

@@ -38,7 +38,7 @@ func (p *routerView) rowsOf(t *client.Table, router, entityType string) *rows {
 	return r
 }
 
-// has reports whether the router returned an attribute. Older routers lack some.
+// has reports whether the router returned an attribute. Qpid Dispatch lacks some.
 func (r *rows) has(name string) bool {
 	_, ok := r.columns[name]
 	return ok

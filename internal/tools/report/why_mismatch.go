@@ -48,7 +48,7 @@ func (n *snapshot) reasonOf(code reasonCode, f compare.Finding) reason {
 // forComparison returns the address in the form that package compare takes.
 func (d *diagnosis) forComparison() *compare.Address {
 	a := &compare.Address{Name: d.address, HasQueue: len(d.queues) > 0, IsTopic: len(d.topics) > 0, AutoLinked: d.autoLinked,
-		AutoLinks: compare.Directions{ToBroker: d.toExternal, FromBroker: d.fromExternal}, HasOlderSubscriber: d.has(codeOlderRouter)}
+		AutoLinks: compare.Directions{ToBroker: d.toExternal, FromBroker: d.fromExternal}, HasDispatchSubscriber: d.has(codeDispatchRouter)}
 	for _, e := range d.entries {
 		a.Entries = append(a.Entries, e.forComparison())
 	}

@@ -21,7 +21,7 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 		{"broker down before no receiver", []reason{{code: "no-consumer"}, {code: "broker-down"}}, nil, "broker-down "},
 		{"refused receiver before no receiver", []reason{{code: "no-consumer"}, {code: "refused"}}, nil, "refused "},
 		{"receivers only", nil, []clientLink{{dir: "out"}}, "no-sender "},
-		{"senders only, to an older router", nil, []clientLink{{dir: "in"}}, "no-consumer "},
+		{"senders only, to a Dispatch router", nil, []clientLink{{dir: "in"}}, "no-consumer "},
 		{"no clients", nil, nil, "no-sender "},
 	}
 	for _, tt := range tests {
@@ -34,19 +34,19 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 }
 
 // --why and --doctor work with routers that have no blockedReason, and state what is unknown about them.
-func TestOlderRoutersAreFlagged(t *testing.T) {
+func TestDispatchRoutersAreFlagged(t *testing.T) {
 	opts := Options{Now: func() time.Time { return time.Unix(1.8e9, 0) }}
 	var why, doctor strings.Builder
 	if err := Why(t.Context(), newFakeRouter(t, "old.json").open, "$management", "elsewhere", opts, &why); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(why.String(), "elsewhere: No sender or receiver is attached to elsewhere.\n") || !strings.Contains(why.String(), "is an older version") {
+	if !strings.HasPrefix(why.String(), "elsewhere: No sender or receiver is attached to elsewhere.\n") || !strings.Contains(why.String(), "runs Qpid Dispatch") {
 		t.Errorf("--why prints\n%s", &why)
 	}
 	if _, err := Doctor(t.Context(), newFakeRouter(t, "old.json").open, "$management", opts, &doctor); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(doctor.String(), "is an older version") || strings.Contains(doctor.String(), "no refusals or failed connections") {
+	if !strings.Contains(doctor.String(), "runs Qpid Dispatch") || strings.Contains(doctor.String(), "no refusals or failed connections") {
 		t.Errorf("--doctor prints\n%s", &doctor)
 	}
 }
@@ -66,8 +66,8 @@ func TestPeerIdentityString(t *testing.T) {
 	}
 }
 
-// At an older router, a consumer that has credit but settles nothing is named once the router counts its deliveries as stuck.
-func TestStuckConsumerAtAnOlderRouter(t *testing.T) {
+// At a Dispatch router, a consumer that has credit but settles nothing is named once the router counts its deliveries as stuck.
+func TestStuckConsumerAtADispatchRouter(t *testing.T) {
 	for stuck, want := range map[string]string{"0": "yet to settle 30", "30": "Consumer billing at h:1 has not settled 30 messages"} {
 		f := fakeOf(t, `{
 			"operations": {"GET-MGMT-NODES": []},

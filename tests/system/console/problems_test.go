@@ -57,9 +57,9 @@ func TestConsoleOpensOnProblems(t *testing.T) {
 		const answer = await f(url, o);
 		if (!url.includes("network") || answer.status != 200) return answer;
 		const view = await answer.json();
-		return Response.json({...view, problems: undefined, routers: view.routers.map(r => ({...r, older: true, error: r.id == "A" ? "timed out" : ""}))});
+		return Response.json({...view, problems: undefined, routers: view.routers.map(r => ({...r, dispatch: true, error: r.id == "A" ? "timed out" : ""}))});
 	})(fetch)`)
-	c.waitIn(".problems", "Router A is not responding", "No receiver is attached", "2 older routers")
+	c.waitIn(".problems", "Router A is not responding", "No receiver is attached", "2 Dispatch routers")
 }
 
 func TestConsoleProblemsOfATenant(t *testing.T) {

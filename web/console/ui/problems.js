@@ -1,7 +1,7 @@
 // Shows the routers' lists of problems, the differences between routers, and the routers that the console cannot reach.
 
 import { html } from "htm/preact";
-import { olderProblems } from "./compat.js";
+import { dispatchProblems } from "./dispatch.js";
 import { count, duration } from "./format.js";
 import { hashOf, plural, queueRoute, sentence } from "./model.js";
 import { Verdict } from "./parts.js";
@@ -29,7 +29,7 @@ function problemsOf(network) {
       severity: r.mode === "edge" ? "warning" : "critical" })),
     ...network.routers.filter((r) => r.error && !r.forbidden).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is not responding: ${r.error}` })),
     ...(network.problems ?? []),
-    ...olderProblems(network),
+    ...dispatchProblems(network),
   ].sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
 }
 
@@ -112,7 +112,7 @@ function List({ problems, network }) {
 function reservationOf({ routers, doubts }) {
   if (routers.some((r) => !r.version)) return "Asking the routers…";
   if (doubts) return `${doubts.map((d) => sentence(d.text)).join(" ")} Run qdstat --doctor if this lasts.`;
-  return routers.some((r) => r.older) ? "The console cannot check the whole network." : "";
+  return routers.some((r) => r.dispatch) ? "The console cannot check the whole network." : "";
 }
 
 /**
@@ -125,13 +125,13 @@ export const Disagreement = ({ problem: p }) => html`<${Verdict} state=${stateOf
 export function ProblemList({ network, filter = "" }) {
   const all = problemsOf(network).filter((p) => `${p.text} ${p.router} ${p.kind}`.toLowerCase().includes(filter.toLowerCase()));
   const serious = all.filter(isSerious), notes = all.filter((p) => !isSerious(p));
-  const older = network.routers.filter((r) => r.older).length;
+  const dispatch = network.routers.filter((r) => r.dispatch).length;
   const unsure = filter ? "No problem matches the filter." : reservationOf(network);
   return html`<div class="problems">
     <h2>${serious.length ? plural(total(serious), "problem") : "Problems"}</h2>
     ${!serious.length && html`<${Verdict} state=${unsure ? "note" : "good"}>${unsure || "No problems found."}<//>`}
     <${List} problems=${serious} network=${network} />
     ${notes.length > 0 && html`<details class="notes"><summary>${plural(total(notes), "note")}, often harmless</summary><${List} problems=${notes} network=${network} /></details>`}
-    ${older > 0 && html`<p class="quiet">Only some problems can be seen at ${plural(older, "older router")}. Run qdstat --doctor for more.</p>`}
+    ${dispatch > 0 && html`<p class="quiet">Only some problems can be seen at ${plural(dispatch, "Dispatch router")}. Run qdstat --doctor for more.</p>`}
   </div>`;
 }

@@ -14,7 +14,7 @@ import (
 
 // This file substitutes for the entities and attributes that a router lacks, such as Qpid Dispatch 1.19.
 
-// addLogLines substitutes an older router's log for its events. It skips debug and trace lines, lines about links, and lines about
+// addLogLines substitutes the log of a Dispatch router for its events. It skips debug and trace lines, lines about links, and lines about
 // this tool's own connection.
 func (c *eventFeed) addLogLines(p *routerView) error {
 	entries, err := p.agent.Log(p.ctx, 0)
@@ -55,7 +55,7 @@ func (c *eventFeed) addLogLines(p *routerView) error {
 	return nil
 }
 
-// inferReason derives a reason from the link counters of an older router, which has no blockedReason. One sample cannot tell a busy
+// inferReason derives a reason from the link counters of a Dispatch router, which has no blockedReason. One sample cannot tell a busy
 // link from a stuck one, so --doctor does not report it.
 func (e clientLink) inferReason() (reason, bool) {
 	r := e.reason("", "")
@@ -75,7 +75,7 @@ func (e clientLink) inferReason() (reason, bool) {
 	return r, true
 }
 
-// printIfSupported prints the entities of a type that older routers lack. For those it prints a note, so that --all-routers
+// printIfSupported prints the entities of a type that Qpid Dispatch lacks. For such a router it prints a note, so that --all-routers
 // continues.
 func (p *routerView) printIfSupported(frame bool, title, entityType string, shown []column) error {
 	found, err := p.query(entityType, nil, p.opts.Limit)
@@ -83,7 +83,7 @@ func (p *routerView) printIfSupported(frame bool, title, entityType string, show
 		if err := p.printFrame(frame); err != nil {
 			return err
 		}
-		fmt.Fprintf(p.out, "%s\nThis router is an older version that has no topics\n", title)
+		fmt.Fprintf(p.out, "%s\nThis router runs Qpid Dispatch, which has no topics\n", title)
 		return nil
 	}
 	if err != nil {
@@ -110,8 +110,8 @@ func (c *schemaCache) learnFrom(p *routerView) error {
 	return err
 }
 
-// missingTypes returns the entity types of this release that a router does not have. self is the router's own entity. Older routers
-// log an error for each query of such a type. GET-TYPES would be cheaper, but lists only the types of Qpid Dispatch 1.19.
+// missingTypes returns the entity types of this release that a router does not have. self is the router's own entity. A router
+// logs an error for each query of such a type. GET-TYPES would be cheaper, but lists only the types of Qpid Dispatch 1.19.
 func (c *schemaCache) missingTypes(p *routerView, self *rows) (map[string]bool, error) {
 	name := self.first().text("version") + " " + strings.Join(self.Names, " ") // development builds share a version
 	entry, _ := c.releases.LoadOrStore(name, &releaseSchema{turn: make(chan struct{}, 1)})

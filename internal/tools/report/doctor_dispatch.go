@@ -12,7 +12,7 @@ import (
 
 // checkDispatchRouters checks the connectors and autolinks of each such router.
 func (x *healthCheck) checkDispatchRouters() {
-	routers := slices.DeleteFunc(slices.Clone(x.net.routers), func(s *routerState) bool { return !s.older })
+	routers := slices.DeleteFunc(slices.Clone(x.net.routers), func(s *routerState) bool { return !s.isDispatch })
 	type answer struct {
 		autoLinks *rows
 		err       error
@@ -40,7 +40,7 @@ func (x *healthCheck) runAtEach(routers []*routerState, okText string, check fun
 			check(i)
 		}
 		if len(routers) < len(x.net.routers) {
-			return "at routers of earlier releases, " + okText
+			return "at routers of Qpid Dispatch, " + okText
 		}
 		return okText
 	})
@@ -69,7 +69,7 @@ func (x *healthCheck) checkAutoLinks(p *routerState, all *rows) {
 		x.applies = true
 		if al.text("operStatus") == "active" {
 			text := problem.SharingText(al.text("address"), al.text("direction"), cmp.Or(al.text("connection"), al.text("containerId")), p.router,
-				"the router is an older version. Upgrade it, or use a link route")
+				"the router runs Qpid Dispatch. Upgrade it, or use a link route")
 			shared.add(severityWarning, func() finding { return finding{router: p.router, text: text} })
 		}
 		if al.text("operStatus") != "failed" {
