@@ -78,11 +78,12 @@ func (r *confReader) errorf(line int, attr, format string, args ...any) {
 var secretLine = regexp.MustCompile(`(?i)^(.*?password[^ \t:=]*[ \t]*[:=]?[ \t]*).*$`)
 
 // leadingName is the attribute name at the start of a line, with the separator after it.
-var leadingName = regexp.MustCompile(`^([\w-]+)[ \t]*[:=]?[ \t]*`)
+var leadingName = regexp.MustCompile(`^([\w-]+)[ \t]*([:=]?)[ \t]*`)
 
-// redactLine masks the secrets in a line of the file, so that it can appear in a message.
+// redactLine masks the secrets in a line of the file, and the value of an unknown attribute, so that
+// the line can appear in a message.
 func redactLine(line string) string {
-	if m := leadingName.FindStringSubmatch(line); m != nil && safetext.IsSecretName(m[1]) {
+	if m := leadingName.FindStringSubmatch(line); m != nil && (safetext.IsSecretName(m[1]) || (m[2] != "" && !IsAttributeName(m[1]))) {
 		return m[0] + Mask
 	}
 	return safetext.Redact(secretLine.ReplaceAllString(line, "${1}"+Mask))

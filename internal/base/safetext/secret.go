@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
-	"slices"
 	"strings"
 	"unicode"
 )
@@ -85,38 +84,13 @@ func findPassword(s string) (start, end int, ok bool) {
 // maxName is the length of the longest text that IsSecretName considers to be a name.
 const maxName = 64
 
-// IsSecretName reports whether an attribute or property with this name probably holds a credential. It tolerates
-// misspellings, because a request with a misspelt attribute is logged before it is refused.
-func IsSecretName(name string) bool {
-	if len(name) > maxName || name == "passwordFile" {
-		return false
-	}
-	name = strings.ToLower(name)
-	endsWith := func(suffix string) bool { return strings.HasSuffix(name, suffix) }
-	return slices.ContainsFunc([]string{"pass", "pwd", "pw", "passphrase", "secret", "token", "authorization"}, endsWith) ||
-		resemblesPassword(name)
-}
+// secretName matches the names of credentials in lower case, with the common slips in "password".
+var secretName = regexp.MustCompile(`pas+w|passo|sword|(pass|pwd|pw|passphrase|secret|token|authorization)$`)
 
-// resemblesPassword reports whether a part of name is at most two edits away from "password".
-func resemblesPassword(name string) bool {
-	const word, maxEdits = "password", 2
-	var edits [len(word) + 1]int // edits[j] turns word[:j] into some text that ends at the current byte of name
-	for j := range edits {
-		edits[j] = j
-	}
-	for i := range len(name) {
-		diagonal := 0
-		for j := 1; j <= len(word); j++ {
-			if name[i] != word[j-1] {
-				diagonal++
-			}
-			diagonal, edits[j] = edits[j], min(diagonal, edits[j]+1, edits[j-1]+1)
-		}
-		if edits[len(word)] <= maxEdits {
-			return true
-		}
-	}
-	return false
+// IsSecretName reports whether a property with this name probably holds a credential. A caller that
+// knows the valid names must also mask the values of all others.
+func IsSecretName(name string) bool {
+	return len(name) <= maxName && name != "passwordFile" && secretName.MatchString(strings.ToLower(name))
 }
 
 // IsURLName reports whether an attribute with this name holds a URL or a list of URLs.
