@@ -1,7 +1,6 @@
 package safetext
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 )
@@ -12,7 +11,7 @@ import (
 type Command struct {
 	program string
 	args    string // quoted, each after a space
-	hasNUL  bool
+	hasGap  bool   // a word cannot be quoted, and args has a placeholder for it
 }
 
 // NewCommand returns a command with fixed arguments. Add names with Option, because a program takes a word that starts with "-" for
@@ -24,8 +23,11 @@ func NewCommand(program string, words ...string) Command {
 // Words returns c with further arguments.
 func (c Command) Words(words ...string) Command {
 	for _, word := range words {
-		c.args += " " + shellWord(word)
-		c.hasNUL = c.hasNUL || strings.Contains(word, "\x00")
+		if fragileText.MatchString(word) || RedactURLs(word) != word {
+			c.args, c.hasGap = c.args+" ...", true
+		} else {
+			c.args += " " + shellWord(word)
+		}
 	}
 	return c
 }
@@ -40,15 +42,16 @@ func (c Command) Option(name, value string) Command {
 
 // FirstOption is like Option, but puts the option before the other arguments.
 func (c Command) FirstOption(name, value string) Command {
-	first := Command{program: c.program, hasNUL: c.hasNUL}.Option(name, value)
+	first := Command{program: c.program, hasGap: c.hasGap}.Option(name, value)
 	first.args += c.args
 	return first
 }
 
-// String returns the command line. A shell would drop a NUL and so name another object, so such a command becomes a comment.
+// String returns the command line. A command with a word that quotes do not protect becomes a
+// comment, because pasting it could name another object or run part of the name.
 func (c Command) String() string {
-	if c.hasNUL {
-		return "# " + c.program + " cannot be given this name, because it contains a NUL character"
+	if c.hasGap {
+		return "# " + c.program + c.args + " (incomplete: a name has characters that are not safe to paste)"
 	}
 	return c.program + c.args
 }
@@ -60,29 +63,10 @@ var (
 	fragileText = regexp.MustCompile(`[^ -~]|  |,(\W|$)`)
 )
 
-// shellWord quotes a word for any POSIX shell. $'...' is not used, because dash lacks it.
+// shellWord quotes a word for any POSIX shell.
 func shellWord(word string) string {
-	switch {
-	case fragileText.MatchString(word) || RedactURLs(word) != word:
-		return printfWord(word)
-	case plainWord.MatchString(word):
+	if plainWord.MatchString(word) {
 		return word
 	}
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
-
-// printfWord writes a word as the output of printf, with octal escapes. A command substitution drops trailing newlines, so these are
-// taken from IFS, which every shell starts with as space, tab and newline.
-func printfWord(word string) string {
-	const literal = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_./-"
-	body := strings.TrimRight(word, "\n")
-	var format []byte
-	for i, c := range []byte(body) {
-		if strings.IndexByte(literal, c) >= 0 && (i > 0 || c != '-') {
-			format = append(format, c)
-		} else {
-			format = fmt.Appendf(format, `\%03o`, c)
-		}
-	}
-	return `"$(printf '` + string(format) + `')` + strings.Repeat("${IFS#??}", len(word)-len(body)) + `"`
 }

@@ -43,7 +43,10 @@ func hostileNames() []string {
 // A pasted is a suggested command, with the option whose value must be the name.
 type pasted struct{ line, option, name string }
 
-var nextCommand = regexp.MustCompile(`(?im)^ *next: (qd.*)$`)
+var nextCommand = regexp.MustCompile(`(?im)^ *next: ((?:# )?qd.*)$`)
+
+// unquotable matches the names that may get a comment instead of a command.
+var unquotable = regexp.MustCompile(`[^ -~]|  |,|://`)
 
 // suggestionsFor returns the commands that the reports print for an address, a broker and a router of that name.
 func suggestionsFor(t *testing.T, name string) (list []pasted) {
@@ -115,6 +118,13 @@ func TestSuggestedCommandsGiveBackTheName(t *testing.T) {
 		}
 		script += p.line + "\n"
 	}
+	all = slices.DeleteFunc(all, func(p pasted) bool { // the shells must run nothing for these lines
+		isComment := strings.HasPrefix(p.line, "# ")
+		if isComment && !unquotable.MatchString(p.name) {
+			t.Errorf("%q gets no command: %s", p.name, p.line)
+		}
+		return isComment
+	})
 	for _, shell := range []string{"sh", "LC_ALL=C.UTF-8 bash --norc", "LC_ALL=C bash --norc -i", "LC_ALL=C.UTF-8 bash --norc -i"} {
 		t.Run(shell, func(t *testing.T) {
 			dir := t.TempDir()
