@@ -15,6 +15,7 @@ import (
 	"unicode"
 
 	"qdrouter/amqp/sasl/proof"
+	"qdrouter/internal/files/diskio"
 	"qdrouter/internal/files/safefile"
 	"qdrouter/internal/files/textfile"
 )
@@ -141,7 +142,11 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 	if old == "" && before != "" && !strings.HasSuffix(before, "\n") {
 		before += "\n"
 	}
-	return replaceFile(f, path, before+line+after)
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	return diskio.Replace(path, []byte(before+line+after), diskio.ReplaceOptions{Like: info})
 }
 
 // openLocked opens a users file and locks it exclusively. With create, a missing file is created with mode 0600.
@@ -169,33 +174,4 @@ func openLocked(path string, create bool) (*os.File, error) {
 			return nil, err
 		}
 	}
-}
-
-// replaceFile atomically replaces the file at path by one that contains text and has the owner and mode of old.
-func replaceFile(old *os.File, path, text string) error {
-	info, err := old.Stat()
-	if err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // fails harmlessly after the rename
-	defer f.Close()
-	if owner, ok := info.Sys().(*syscall.Stat_t); ok {
-		if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
-			return err
-		}
-	}
-	if err := f.Chmod(info.Mode().Perm()); err != nil {
-		return err
-	}
-	if _, err := f.WriteString(text); err != nil {
-		return err
-	}
-	if err := f.Sync(); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
 }

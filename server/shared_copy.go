@@ -170,7 +170,7 @@ func (c *sharedCopy) write(text *config.SharedText) error {
 	case c.foreign:
 		return fmt.Errorf("%s was %w", c.paths[0], format.ErrNewer)
 	default:
-		if err := replaceFile(c.paths[0], shared.EncodeCopy(text)); err != nil {
+		if err := writeState(c.paths[0], shared.EncodeCopy(text)); err != nil {
 			return fmt.Errorf("%s cannot be written: %s", c.paths[0], systemErrorText(err))
 		}
 		obsolete, c.written = c.paths[1:], true

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/files/diskio"
 	"qdrouter/internal/files/format"
 	"qdrouter/internal/files/safefile"
 	"qdrouter/logging"
@@ -199,7 +199,7 @@ func (s *Server) saveState() bool {
 		if f.path != "" && !f.foreign {
 			_ = os.Remove(f.path) // what it has is then forgotten again after a restart
 			if f.keepsEmpty {
-				_ = replaceFile(f.path, snapshot.Bytes()) // without it, the next start only delays some releases
+				_ = writeState(f.path, snapshot.Bytes()) // without it, the next start only delays some releases
 			}
 		}
 	case f.path == "":
@@ -207,7 +207,7 @@ func (s *Server) saveState() bool {
 	case f.foreign:
 		err = fmt.Errorf("the state file %s was %w", f.path, format.ErrNewer)
 	default:
-		if err = replaceFile(f.path, snapshot.Bytes()); err != nil {
+		if err = writeState(f.path, snapshot.Bytes()); err != nil {
 			err = fmt.Errorf("the state file %s cannot be written: %s", f.path, systemErrorText(err))
 		} else if f.former != "" {
 			_ = os.Remove(f.former) // it is not read while f.path exists
@@ -228,25 +228,12 @@ func (s *Server) saveState() bool {
 	return err == nil
 }
 
-// replaceFile gives a file new content atomically, and creates its directory if necessary.
-func replaceFile(path string, content []byte) error {
+// writeState gives a file new content atomically, and creates its directory if necessary.
+func writeState(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	temporary := path + ".new"
-	_ = os.Remove(temporary) // left by a crash
-	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(content)
-	if err = cmp.Or(err, file.Sync(), file.Close()); err == nil {
-		err = os.Rename(temporary, path)
-	}
-	if err != nil {
-		_ = os.Remove(temporary)
-	}
-	return err
+	return diskio.Replace(path, content, diskio.ReplaceOptions{})
 }
 
 // StateFile returns the path of the router's state file, or "" if it keeps none, and why that file is not up to date, or "".

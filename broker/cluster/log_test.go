@@ -368,7 +368,7 @@ func TestSnapshotReplacesStaleEntries(t *testing.T) {
 	segments := m.segments.Load()
 	noError(t, segments.StoreLogs([]*raft.Log{{Index: 2, Term: 1}, {Index: 3, Term: 1}, {Index: 4, Term: 1}}))
 	for i, want := range []uint64{2, 4} {
-		noError(t, errors.Join(replaceFile(snapshotStore{m.fsm}.path(), fmt.Appendf(nil, `{"Index":3,"Term":%d}`, i+1)), m.dropStaleEntries(segments)))
+		noError(t, errors.Join(os.WriteFile(snapshotStore{m.fsm}.path(), fmt.Appendf(nil, `{"Index":3,"Term":%d}`, i+1), 0o600), m.dropStaleEntries(segments)))
 		if first, _ := segments.FirstIndex(); first != want {
 			t.Errorf("with a snapshot of term %d, the log starts at %d, want %d", i+1, first, want)
 		}

@@ -38,7 +38,7 @@ type snapshotRecord struct {
 const snapshotChecksum checksumKey = "Size"
 
 func (s snapshotStore) write(at snapshotRecord) error {
-	return replaceFile(s.path(), snapshotChecksum.fill(mustMarshal(at)))
+	return diskio.Replace(s.path(), snapshotChecksum.fill(mustMarshal(at)), diskio.ReplaceOptions{Durable: true})
 }
 
 // read returns the content of snapshot.json. The index is 0 if the file does not exist. A malformed
@@ -225,7 +225,7 @@ func (k *snapshotSink) stageReceived() error {
 	if at, err := parseMark(stored); err == nil {
 		k.stored = at.Index
 	}
-	return renameDurably(k.file.Name(), k.owner.incomingPath()) // before snapshot.json refers to it
+	return diskio.RenameDurably(k.file.Name(), k.owner.incomingPath()) // before snapshot.json refers to it
 }
 
 // Cancel discards a partly received snapshot.

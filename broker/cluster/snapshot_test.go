@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"os"
 	"sync/atomic"
 	"testing"
 
@@ -18,7 +19,7 @@ func TestSnapshotNeedsDiskSpace(t *testing.T) {
 	}
 	defer opened.Close()
 	s.store.Store(opened)
-	if err := replaceFile(s.path(), []byte(`{"Index": 1}`)); err != nil {
+	if err := os.WriteFile(s.path(), []byte(`{"Index": 1}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for available, fits := range map[int64]bool{16 << 20: false, 17 << 20: true} {
