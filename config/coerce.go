@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"qdrouter/internal/base/safetext"
 )
 
 // Tag returns the enum tag that a value denotes, either by name or by index (MG 6.2), or "" if there is none.
@@ -198,7 +200,7 @@ func ParseInt(text string) (n int64, msg string) {
 	ok := len(s)-len(digits) <= 1 && digits != "" && digits[0] != '_' && digits[len(digits)-1] != '_' &&
 		!strings.Contains(digits, "__") && !strings.ContainsFunc(digits, func(r rune) bool { return r != '_' && (r < '0' || r > '9') })
 	if !ok {
-		return 0, fmt.Sprintf("invalid literal for int() with base 10: %s", pythonQuote(text))
+		return 0, fmt.Sprintf("invalid literal for int() with base 10: %s", safetext.PythonQuote(text))
 	}
 	n, err := strconv.ParseInt(strings.ReplaceAll(s, "_", ""), 10, 64)
 	if err != nil {
@@ -227,7 +229,7 @@ func toBool(value any) (b bool, msg string) {
 		case "no", "false", "off":
 			return false, ""
 		}
-		return false, fmt.Sprintf("Invalid Boolean value '%s'", pythonQuote(v))
+		return false, fmt.Sprintf("Invalid Boolean value '%s'", safetext.PythonQuote(v))
 	}
 	return false, fmt.Sprintf("Invalid Boolean value '%v'", value)
 }
@@ -243,23 +245,11 @@ func toEnum(a *Attribute, value any) (tag string, msg string) {
 	}
 	text := fmt.Sprint(value)
 	if s, ok := value.(string); ok {
-		text = pythonQuote(s)
+		text = safetext.PythonQuote(s)
 	}
 	quoted := make([]string, len(tags))
 	for i, tag := range tags {
-		quoted[i] = pythonQuote(tag)
+		quoted[i] = safetext.PythonQuote(tag)
 	}
 	return "", fmt.Sprintf("Invalid value for enum[%s]: %s", strings.Join(quoted, ", "), text)
-}
-
-// pythonEscapes escapes a string as Python's repr does, which 1.19 uses for the values in its errors.
-var pythonEscapes = strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`)
-
-// pythonQuote quotes s as 1.19's errors do.
-func pythonQuote(s string) string {
-	s = pythonEscapes.Replace(s)
-	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
-		return `"` + s + `"`
-	}
-	return "'" + strings.ReplaceAll(s, "'", `\'`) + "'"
 }

@@ -506,10 +506,11 @@ func describePeer(container, host string) string {
 
 // countMessages returns "n messages" followed by the singular or plural form of a verb.
 func countMessages(n uint64, one, many string) string {
+	verb := many
 	if n == 1 {
-		return strings.TrimSpace("1 message " + one)
+		verb = one
 	}
-	return strings.TrimSpace(fmt.Sprintf("%d messages %s", n, many))
+	return strings.TrimSpace(problem.Messages(int64(n)) + " " + verb)
 }
 
 // The following functions explain to an operator why the clients of a queue or topic wait.

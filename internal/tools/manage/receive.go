@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
 )
@@ -38,7 +39,7 @@ func ParseReceive(args []string, o MessageOptions) (MessageTask, error) {
 			case o.Count == 0 && ctx.Err() != nil:
 				return nil // an interrupt is the normal end
 			case n > 0:
-				return fmt.Errorf("after %s: %w", countMessages(n), err)
+				return fmt.Errorf("after %s: %w", problem.Messages(int64(n)), err)
 			default:
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/files/safefile"
 	"qdrouter/internal/files/textfile"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
@@ -75,7 +76,7 @@ func ParseSend(args []string, o MessageOptions) (MessageTask, error) {
 		}
 		sent, err := sendAll(ctx, sender, template, bodiesOf(ctx, bodies, s.In), o.Count)
 		if err == nil || sent > 0 {
-			fmt.Fprintf(s.Out, "sent %s to %s\n", countMessages(sent), address)
+			fmt.Fprintf(s.Out, "sent %s to %s\n", problem.Messages(int64(sent)), address)
 		}
 		if failure, ok := errors.AsType[*client.Failure](err); ok && (failure.Kind == "Timeout" || failure.Kind == "SendException") {
 			return fmt.Errorf("%w\nFor the cause, run: %s", err, report.WhyCommand(o.Bus, address, o.Login...))
@@ -167,11 +168,4 @@ func sendAll(ctx context.Context, sender *client.Sender, m amqp.Message, bodies 
 		}
 	}
 	return sent, nil
-}
-
-func countMessages(n int) string {
-	if n == 1 {
-		return "1 message"
-	}
-	return fmt.Sprintf("%d messages", n)
 }

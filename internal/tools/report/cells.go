@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/problem"
@@ -35,7 +34,7 @@ func pythonLiteral(v any) string {
 		}
 		return "False"
 	case string:
-		return pythonQuote(v)
+		return safetext.PythonQuote(v)
 	case float64:
 		if v == math.Trunc(v) && math.Abs(v) < 1e16 {
 			return strconv.FormatFloat(v, 'f', 1, 64)
@@ -50,40 +49,11 @@ func pythonLiteral(v any) string {
 	case client.Map:
 		items := make([]string, len(v))
 		for i, e := range v {
-			items[i] = pythonQuote(e.Key) + ": " + pythonLiteral(e.Value)
+			items[i] = safetext.PythonQuote(e.Key) + ": " + pythonLiteral(e.Value)
 		}
 		return "{" + strings.Join(items, ", ") + "}"
 	}
 	return fmt.Sprint(v)
-}
-
-// pythonQuote puts s in single quotes, or in double quotes if that avoids escaping.
-func pythonQuote(s string) string {
-	quote := '\''
-	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
-		quote = '"'
-	}
-	var b strings.Builder
-	b.WriteRune(quote)
-	for _, r := range s {
-		switch {
-		case r == quote || r == '\\':
-			b.WriteRune('\\')
-			b.WriteRune(r)
-		case r == '\n':
-			b.WriteString(`\n`)
-		case r == '\r':
-			b.WriteString(`\r`)
-		case r == '\t':
-			b.WriteString(`\t`)
-		case unicode.IsPrint(r) && !safetext.Invisible(r):
-			b.WriteRune(r)
-		default:
-			b.WriteString(safetext.EscapeRune(r))
-		}
-	}
-	b.WriteRune(quote)
-	return b.String()
 }
 
 // number converts v to an integer; ok is false if v is not numeric.
