@@ -64,7 +64,13 @@ func parseLongOption(text string, args []string, options []option) (*option, []s
 	return o, args, nil
 }
 
+// removedOptions has the remedy for each long option that no longer exists.
+var removedOptions = map[string]string{"insecure-ignore-policy": "remove it, because vhost policy is always enforced"}
+
 func findLong(name string, options []option) (*option, error) {
+	if remedy, ok := removedOptions[name]; ok {
+		return nil, fmt.Errorf("option '--%s' no longer exists: %s", name, remedy)
+	}
 	var found []*option
 	for i := range options {
 		o := &options[i]
