@@ -112,7 +112,7 @@ func TestAttempts(t *testing.T) {
 			"due 1 -> attach 1 -> attaching",
 			"attached 1 -> bind 1 -> active",
 		}, "no queue 'q'"},
-		{"reconnect meets a retry (A7, Q7)", []string{
+		{"reconnect meets a retry (A7)", []string{
 			"opened 1 -> attach 1 -> attaching",
 			"detached 1 x -> retry 1 in 2s -> failed",
 			"closed 1 -> cancel 1 -> inactive",
@@ -121,7 +121,7 @@ func TestAttempts(t *testing.T) {
 			"attached 2 -> bind 2 -> active",
 			"due 2 -> -> active",
 		}, "x"},
-		{"one of several connections fails (A8, Q7)", []string{
+		{"one of several connections fails (A8)", []string{
 			"opened 1 -> attach 1 -> attaching",
 			"attached 1 -> bind 1 -> active",
 			"opened 2 -> attach 2 -> active",

@@ -296,7 +296,7 @@ func TestAutoLinkRetries(t *testing.T) {
 }
 
 // TestAutoLinkReconnect: the loss of its connection makes an autolink inactive and cancels a pending retry. The next connection
-// gets one link, not two (RT A7, Q7).
+// gets one link, not two (RT A7).
 func TestAutoLinkReconnect(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewAutoLinks(g.r)
@@ -376,7 +376,7 @@ func TestAutoLinkSessionEndedByAnAttach(t *testing.T) {
 }
 
 // TestAutoLinkSeveralConnections: an autolink has a link on each matching connection; one that
-// fails is tried again alone (RT A8, Q7), and messages are spread over all (A20, A21).
+// fails is tried again alone (RT A8), and messages are spread over all (A20, A21).
 func TestAutoLinkSeveralConnections(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewAutoLinks(g.r)

@@ -120,7 +120,7 @@ func TestReplyLayout(t *testing.T) {
 	}
 }
 
-// MG 2.2, 16 point 5: an accepted outcome says nothing about success.
+// MG 2.2: an accepted outcome says nothing about success.
 func TestErrorsAreReplies(t *testing.T) {
 	b := newFixture(t, standaloneConf)
 	for i, message := range [][]byte{

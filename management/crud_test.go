@@ -11,7 +11,7 @@ import (
 	"qdrouter/router"
 )
 
-// MG 16, point 13: values are converted to the schema's types.
+// MG 6.2: values are converted to the schema's types.
 func TestCreateConvertsValues(t *testing.T) {
 	b := newFixture(t, standaloneConf)
 	got := asMap(t, b.want(t, 201, "Created", attrs(
@@ -35,7 +35,7 @@ func TestRootDirectoryImpliesHTTP(t *testing.T) {
 		asMap(t, b.want(t, 201, "", attrs("port", "1", "httpRootDir", "/srv"), "operation=CREATE", "type=listener", "name=h")))
 }
 
-// MG 16, point 14, and MG 4.3: invalid CREATE requests are refused and create nothing.
+// MG 4.3: invalid CREATE requests are refused and create nothing.
 func TestCreateRefuses(t *testing.T) {
 	b := newFixture(t, standaloneConf)
 	tests := []struct {
@@ -113,7 +113,7 @@ func TestCreateThatFailsStoresNothing(t *testing.T) {
 	b.want(t, 201, "", attrs("port", "1"), "operation=CREATE", "type=listener", "name=x")
 }
 
-// MG 4.5, 16 point 16: DELETE by name or identity, and the error for a repeated DELETE.
+// MG 4.5: DELETE by name or identity, and the error for a repeated DELETE.
 func TestDelete(t *testing.T) {
 	b := newFixture(t, standaloneConf)
 	if m := asMap(t, b.want(t, 204, "No Content", nil, "operation=DELETE", "type=listener", "name=l0")); len(m) != 0 {
@@ -197,7 +197,7 @@ func TestUpdateOfAProfile(t *testing.T) {
 	}
 }
 
-// MG 7.4, 16 point 20: UPDATE of a log module is all or nothing.
+// MG 7.4: UPDATE of a log module is all or nothing.
 func TestUpdateLog(t *testing.T) {
 	b := newFixture(t, standaloneConf)
 	sel := []string{"operation=UPDATE", "identity=log/AGENT"}
@@ -302,7 +302,7 @@ func TestAddressConfig(t *testing.T) {
 	b.want(t, 404, "Not Found", nil, "operation=DELETE", "type=router.config.address", "name=w")
 }
 
-// MG 7.10, 16 points 24 and 25: UPDATE of a connection.
+// MG 7.10: UPDATE of a connection.
 func TestUpdateConnection(t *testing.T) {
 	b := newFixture(t, standaloneConf)
 	b.core.connections = []router.ConnectionInfo{

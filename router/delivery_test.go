@@ -192,7 +192,7 @@ func TestReceiverGoneWithFullSocket(t *testing.T) {
 	}
 }
 
-// A partly sent message counts as not sent (RT 2.9, Q18), even if the receiver asked for settled deliveries.
+// A partly sent message counts as not sent (RT 2.9), even if the receiver asked for settled deliveries.
 func TestPartlySent(t *testing.T) {
 	for _, mode := range []uint8{amqp.SndSettleModeMixed, amqp.SndSettleModeSettled} {
 		for way, lose := range linkEndings {

@@ -191,7 +191,7 @@ func TestAllRoutersAsksEachAgent(t *testing.T) {
 }
 
 // The original test suite counts the parts of the output between newlines of a
-// router with two links and five addresses (MG 16.31).
+// router with two links and five addresses (MG 13.2).
 func TestOutputHasTheLinesThatTestsCount(t *testing.T) {
 	f := newFakeRouter(t, "full.json")
 	keep(f, "router.link", 2)
