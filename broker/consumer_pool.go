@@ -7,7 +7,7 @@ import (
 
 	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
+	"qdrouter/internal/selector"
 )
 
 // A ready consumer has credit, and space in its connection's output. It is in one of three places:

@@ -9,8 +9,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/broker/store"
+	"qdrouter/internal/selector"
 	"qdrouter/internal/testkit/testsize"
 )
 

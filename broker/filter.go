@@ -7,8 +7,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/selector"
 )
 
 // A filter applies a consumer's selector.

@@ -5,8 +5,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/selector"
 )
 
 func TestSelectorIsTheFilterThatIsKept(t *testing.T) {

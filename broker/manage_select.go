@@ -8,7 +8,7 @@ import (
 	"math"
 
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
+	"qdrouter/internal/selector"
 )
 
 // This file finds the messages that a management request selects. It reads them in chunks, and

@@ -3,7 +3,7 @@ package broker
 import (
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
+	"qdrouter/internal/selector"
 )
 
 // A node is a queue or topic together with its links and delivery state.

@@ -9,8 +9,8 @@ import (
 	"qdrouter/broker/internal/intake"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/selector"
 )
 
 // This file charges queues and their messages to quotas. An on-demand queue is charged to its user.

@@ -7,8 +7,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/problem"
+	"qdrouter/internal/selector"
 )
 
 // A subscription is the state that ties a subscription's queue to its topic: its selector, whether

@@ -8,7 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
+	"qdrouter/internal/selector"
 )
 
 // A topic is a node that holds no messages. Each subscription is an ordinary queue, whose

@@ -7,8 +7,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/problem"
+	"qdrouter/internal/selector"
 )
 
 // The selectors of one user's subscriptions to a topic share a budget for each message. Once it is

@@ -9,8 +9,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/selector"
 )
 
 // slowSelector matches every message, and takes about 500,000 steps on a costlyMessage.

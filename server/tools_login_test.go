@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/tools/cli"
-	"qdrouter/internal/tools/tool"
 	"qdrouter/security/certs/testca"
+	"qdrouter/tools/cli"
+	"qdrouter/tools/tool"
 )
 
 func TestToolsAtASecuredListener(t *testing.T) {

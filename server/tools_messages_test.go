@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/tools/cli"
-	"qdrouter/internal/tools/tool"
+	"qdrouter/tools/cli"
+	"qdrouter/tools/tool"
 )
 
 // qdmanage runs the tool at listener l with standard input in, and returns its status and standard error.

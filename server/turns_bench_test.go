@@ -16,8 +16,8 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/selector"
 )
 
 // A costlyLoad keeps the broker busy for one tenant.

@@ -9,8 +9,8 @@ import (
 
 	"qdrouter/broker/cluster"
 	"qdrouter/internal/base/safetext"
-	"qdrouter/internal/tools/cli"
-	"qdrouter/internal/tools/tool"
+	"qdrouter/tools/cli"
+	"qdrouter/tools/tool"
 )
 
 // version is set by the linker.

@@ -9,7 +9,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/tools/cli"
+	"qdrouter/tools/cli"
 )
 
 func restore(out io.Writer, file, dir string) error {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/tools/manage"
+	"qdrouter/tools/manage"
 )
 
 func TestEachOperationHasItsOwnHelp(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/tools/cli"
+	"qdrouter/tools/cli"
 )
 
 func run(args ...string) (status int, out, errs string) {

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/tools/cli"
 	"qdrouter/server/servertest"
+	"qdrouter/tools/cli"
 )
 
 // A manager runs qdmanage with a standard input. Each single space in args separates two arguments.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"qdrouter/internal/tools/cli"
+	"qdrouter/tools/cli"
 )
 
 // completionCommand describes the options to cobra, which qdrouterd uses only for

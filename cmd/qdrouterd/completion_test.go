@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"qdrouter/internal/testkit/testsize"
-	"qdrouter/internal/tools/cli"
+	"qdrouter/tools/cli"
 )
 
 func TestCompletionScripts(t *testing.T) {

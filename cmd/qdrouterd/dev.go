@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strconv"
 
-	"qdrouter/internal/tools/devconfig"
+	"qdrouter/config/devconfig"
 	"qdrouter/server"
 )
 

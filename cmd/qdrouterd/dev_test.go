@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/tools/devconfig"
+	"qdrouter/config/devconfig"
 )
 
 func TestBadDevOptions(t *testing.T) {

@@ -4,8 +4,8 @@ package main
 import (
 	"os"
 
-	"qdrouter/internal/tools/cli"
-	"qdrouter/internal/tools/tool"
+	"qdrouter/tools/cli"
+	"qdrouter/tools/tool"
 )
 
 // version is set by the linker.

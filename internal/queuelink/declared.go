@@ -6,7 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/broker/selector"
+	"qdrouter/internal/selector"
 )
 
 // DeclaredMark separates the topic from the name in the address of a subscription that an operator

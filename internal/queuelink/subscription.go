@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"qdrouter/amqp"
-	"qdrouter/broker/selector"
+	"qdrouter/internal/selector"
 )
 
 // The capabilities of the AMQP JMS mapping.

@@ -2,7 +2,7 @@ package queuelink
 
 import (
 	"qdrouter/amqp"
-	"qdrouter/broker/selector"
+	"qdrouter/internal/selector"
 )
 
 // SplitFilters returns the filter that a queue applies from a source's filter set, as a set of its

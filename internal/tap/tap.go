@@ -3,7 +3,7 @@
 // A router has one [Set] of taps. Its readers ask each [Tap] whether it watches a message's address,
 // and report the message's end. The management agent opens a tap, and takes its lines whenever the
 // client asks. Nothing here blocks on that client: a tap that is full skips lines and counts them.
-// Package feed is the client's side.
+// Package management/client/feed is the client's side.
 package tap
 
 import (

@@ -5,8 +5,8 @@ import (
 	"context"
 	"sync"
 
+	"qdrouter/config/devconfig"
 	"qdrouter/internal/base/release"
-	"qdrouter/internal/tools/devconfig"
 	"qdrouter/server"
 )
 

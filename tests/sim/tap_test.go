@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"qdrouter/internal/tap"
-	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
+	"qdrouter/tools/report"
 )
 
 // TestTaps runs qdstat --tap beside applications and faults. A tap changes no delivery and shows

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"qdrouter/internal/compare"
 	"qdrouter/internal/problem"
+	"qdrouter/management/client/compare"
 )
 
 // This file collects from each router what package compare needs.

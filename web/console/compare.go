@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"qdrouter/address"
-	"qdrouter/internal/compare"
+	"qdrouter/management/client/compare"
 )
 
 // compareRouters adds what only a view of several routers shows, as qdstat --doctor does. It needs

@@ -15,8 +15,8 @@ import (
 	"qdrouter/address"
 	"qdrouter/config"
 	"qdrouter/internal/access"
-	"qdrouter/internal/compare"
 	"qdrouter/management/client"
+	"qdrouter/management/client/compare"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"qdrouter/address"
-	"qdrouter/internal/compare"
 	"qdrouter/internal/problem"
 	"qdrouter/management/client"
+	"qdrouter/management/client/compare"
 )
 
 // Limits on the rows that are sent to the page.

@@ -12,8 +12,8 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/internal/tap"
-	"qdrouter/internal/tap/feed"
 	"qdrouter/management/client"
+	"qdrouter/management/client/feed"
 )
 
 // This file streams the deliveries of an address to the page (MG 4.15). A tap lives as long as its

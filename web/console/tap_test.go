@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"qdrouter/internal/tap"
-	"qdrouter/internal/tap/feed"
 	"qdrouter/management/client"
+	"qdrouter/management/client/feed"
 )
 
 func TestTapUpdateIsBounded(t *testing.T) {

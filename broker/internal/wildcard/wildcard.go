@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"qdrouter/address"
-	"qdrouter/broker/internal/termindex"
+	"qdrouter/internal/base/termindex"
 )
 
 // MaxWords is the length of the longest name that an [Index] can look up.

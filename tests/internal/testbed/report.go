@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
+	"qdrouter/tools/report"
 )
 
 // ExpectReport checks the output of qdstat --doctor, --neighbours, --cluster or, for any other word, --why.

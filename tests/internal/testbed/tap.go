@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"qdrouter/internal/tap"
-	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
+	"qdrouter/tools/report"
 )
 
 // A Tap is a run of qdstat --tap.

@@ -11,10 +11,10 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/relevance"
-	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
+	"qdrouter/tools/report"
 )
 
 // A meteredConn counts the bytes that a tool receives.

@@ -1,0 +1,75 @@
+package manage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"qdrouter/config"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/management/client"
+	"qdrouter/tools/report"
+)
+
+// isOfBroker reports whether the task's type is one whose entities any router can list for the network.
+func (t *Task) isOfBroker() bool {
+	return slices.ContainsFunc([]string{"queue", "topic", "subscription"}, func(name string) bool { return config.LongName(name) == t.opts.Type })
+}
+
+// query returns the entities as JSON.
+func (t *Task) query(ctx context.Context, agent *client.Agent, notes io.Writer) ([]byte, error) {
+	table, err := agent.Query(ctx, t.opts.Type, t.args, 0)
+	if refusal, ok := errors.AsType[*client.StatusError](err); ok && strings.HasPrefix(refusal.Description, "Unknown attributes") {
+		warn(notes, t.unknownColumns(attributeNames(t.opts.Type))...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var others report.Remote
+	if t.isOfBroker() && !t.opts.Directed && (t.opts.Network || (table.Len() == 0 && !report.ServesQueues(ctx, agent))) {
+		if others, err = report.QueryRemote(ctx, agent, t.opts.Type, t.args, 0, 0); err != nil {
+			return nil, err
+		}
+	}
+	own := ""
+	if t.opts.Network {
+		own = others.Self
+	}
+	entities := appendEntities([]any{}, table, own)
+	reported := slices.Clone(table.Names)
+	if t.isOfBroker() { // router is a valid column, which only the rows of other routers or of --network have
+		reported = append(reported, "router")
+	}
+	for _, other := range others.Tables {
+		entities = appendEntities(entities, other.Table, other.Router)
+		reported = append(reported, other.Table.Names...)
+	}
+	warn(notes, t.unknownColumns(reported)...)
+	for _, note := range others.Missing {
+		fmt.Fprintln(notes, safetext.EscapeLines(note))
+	}
+	if len(entities) == 0 && len(others.Tables) == 0 && t.needsLeader() {
+		noteRedirects(ctx, agent, notes)
+	}
+	return t.formatJSON(entities, nil)
+}
+
+// appendEntities appends the rows of a table as maps without their null attributes, and with the key router unless that is "".
+func appendEntities(entities []any, table *client.Table, router string) []any {
+	for row := range table.All() {
+		entity := make(client.Map, 0, len(row))
+		for j, value := range row {
+			if value != nil {
+				entity = entity.With(table.Names[j], value)
+			}
+		}
+		if router != "" {
+			entity = entity.With("router", router)
+		}
+		entities = append(entities, entity)
+	}
+	return entities
+}

@@ -1,0 +1,43 @@
+package tool
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"qdrouter/internal/base/safetext"
+	"qdrouter/management/client"
+	"qdrouter/tools/cli"
+	"qdrouter/tools/manage"
+)
+
+// runMessageOperation runs qdmanage send or receive. Unlike the operations of 1.19, they report errors on stderr, where a pipeline
+// cannot mistake them for messages.
+func runMessageOperation(ctx context.Context, args []string, o manage.MessageOptions, connection *cli.Connection, s cli.Streams) error {
+	parse := manage.ParseSend
+	if strings.EqualFold(args[0], "receive") {
+		parse = manage.ParseReceive
+	}
+	run, err := parse(args[1:], o)
+	if err != nil {
+		return err
+	}
+	conn, _, err := connection.Dial(ctx)
+	if err == nil {
+		defer conn.Close()
+		err = run(ctx, conn, s)
+	}
+	return reportOnStderr(err, s)
+}
+
+// reportOnStderr prints an error, if there is one, and returns the error for the exit status.
+func reportOnStderr(err error, s cli.Streams) error {
+	if err == nil {
+		return nil
+	}
+	if !errors.Is(err, context.Canceled) {
+		fmt.Fprintf(s.Err, "%s: %s\n", client.Class(err), safetext.EscapeLines(safetext.Redact(err.Error())))
+	}
+	return cli.ErrFound
+}
