@@ -991,3 +991,6 @@ func TestAbortWaitsForWindow(t *testing.T) {
 	links[0].Send(d, nil, nil, nil)
 	v.wantAny(&Transfer{})
 }
+
+// HasLink reports whether a link with that name and local role still exists. A new link of the same name would be confused with it.
+func (s *Session) HasLink(name string, role Role) bool { return s.names[linkName{name, role}] != nil }

@@ -169,9 +169,6 @@ func (s *Session) enqueue() {
 	}
 }
 
-// HasLink reports whether a link with that name and local role still exists. A new link of the same name would be confused with it.
-func (s *Session) HasLink(name string, role Role) bool { return s.names[linkName{name, role}] != nil }
-
 // Room reports whether the peer's handle-max allows one more link (part 2 §2.7.2). Until the peer's begin arrives, it assumes the
 // handle-max of the previous session, or usualHandleMax for the first.
 func (s *Session) Room() bool { return len(s.freeHandles) > 0 || s.handles <= s.remoteHandleMax }

@@ -3,7 +3,7 @@ package amqp
 // A SessionWatcher follows the links of a session, so that an owner of many sessions can index
 // them. Its methods are called under the owner's lock.
 type SessionWatcher interface {
-	// LinkChanged is called after [Session.HasLink] has changed for a name and local role, and for
+	// LinkChanged is called after a link with a name and local role has been added or removed, and for
 	// each link that remains when the session ends.
 	LinkChanged(name string, role Role, exists bool)
 	// SessionEnded is the last call.

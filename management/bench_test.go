@@ -29,3 +29,7 @@ func BenchmarkLinkPages(b *testing.B) {
 		b.ReportMetric(float64(size), "reply-bytes")
 	}
 }
+
+// Append appends the reply message to req, addressed and correlated (MG 2.2). A table that is too large is replaced by an
+// error reply.
+func (r *Response) Append(b []byte, req *Request) []byte { return r.append(b, req, &requestMemory{}) }

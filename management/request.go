@@ -71,10 +71,6 @@ func (r *Request) isDirected() bool { return r.namesRouter || r.requester.Direct
 // replyHeader is the encoded header section of a reply, with only durable = false (MG 2.2).
 var replyHeader = []byte{0x00, 0x53, 0x70, 0xc0, 0x02, 0x01, 0x42}
 
-// Append appends the reply message to req, addressed and correlated (MG 2.2). A table that is too large is replaced by an
-// error reply.
-func (r *Response) Append(b []byte, req *Request) []byte { return r.append(b, req, &requestMemory{}) }
-
 // append is Append that charges the encoding of a table to memory.
 func (r *Response) append(b []byte, req *Request, memory *requestMemory) []byte {
 	start := len(b)

@@ -7,6 +7,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/incident"
 )
 
 // A claimLink lets a consumer keep the unsettled messages that it received before the router's link
@@ -182,7 +183,7 @@ func (qb *queueBinding) mayReachMoreBrokers() bool {
 // loss of a broker link. They may therefore be processed twice.
 func (qb *queueBinding) warnOfMissing(count int, why string) {
 	if c := qb.client.conn; count > 0 && !qb.core.stopping.Load() {
-		qb.noteFailure(ConsumerNotResumed, count, why)
+		qb.noteFailure(incident.ConsumerNotResumed, count, why)
 		qb.core.logf("ROUTER_CORE", Warning, "[C%d][L%d] The consumer of %q could not keep %d messages through an outage, "+
 			"so they may be processed twice: %s", c.opts.ID, qb.client.id, qb.name, count, why)
 	}

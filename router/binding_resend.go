@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/incident"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -47,7 +48,7 @@ func (qb *queueBinding) resend() {
 // reportDrops records refused messages whose sender gets no outcome, and logs at most one line a
 // minute.
 func (qb *queueBinding) reportDrops(drops outbox.Drops) {
-	qb.noteFailure(MessagesDropped, drops.Count, drops.Reason)
+	qb.noteFailure(incident.MessagesDropped, drops.Count, drops.Reason)
 	if all, now := &qb.core.queueBindings, qb.core.now(); now >= all.nextDropLog {
 		all.nextDropLog = now + refusalLogInterval
 		qb.core.logf("ROUTER_CORE", Warning, "queue %q: a presettled message is lost, or one of a closed sender: %s; qdstat --failures has the count", qb.name, drops.Reason)

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/incident"
 )
 
 // exchangeFrames opens a connection whose peer sends the frames at once, and then disconnects. It returns the error that has ended the
@@ -51,7 +52,7 @@ func TestAbandonedHandshakeDoesNotEndTheJoinWait(t *testing.T) {
 // A peer that sends an empty open is never reported as a router, and only a connector closes the connection to it (RT E2b).
 func TestEmptyOpen(t *testing.T) {
 	product := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: "other"}})
-	reachedAndLost := []string{RouterReached, RouterLost}
+	reachedAndLost := []string{incident.RouterReached, incident.RouterLost}
 	for name, c := range map[string]struct {
 		mode     Mode
 		role     Role
@@ -68,7 +69,7 @@ func TestEmptyOpen(t *testing.T) {
 		"interior router stays":         {mode: Interior, role: RoleInterRouter, err: errEmptyOpen},
 		"broker stays":                  {mode: Interior, role: RoleRouteContainer},
 		"peer of a listener":            {mode: Interior, role: RoleEdge, incoming: true},
-		"peer of a listener with an id": {mode: Interior, role: RoleEdge, incoming: true, open: amqp.Open{ContainerID: "E"}, events: []string{RouterLost}},
+		"peer of a listener with an id": {mode: Interior, role: RoleEdge, incoming: true, open: amqp.Open{ContainerID: "E"}, events: []string{incident.RouterLost}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, func(o *Options) { o.Mode = c.mode })

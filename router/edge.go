@@ -14,6 +14,7 @@ import (
 	"qdrouter/internal/directory"
 	"qdrouter/internal/problem"
 	"qdrouter/router/internal/edgeproto"
+	"qdrouter/router/internal/incident"
 )
 
 // An edge router takes no part in the routing protocol. One of its connections to interior routers
@@ -96,7 +97,7 @@ func (e *edge) addUplink(c *Conn) {
 	e.uplinks = append(e.uplinks, c)
 	if len(e.uplinks) == 1 {
 		e.core.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior established", c.opts.ID)
-		e.core.NoteEvent(c.peerEvent(RouterReached, "the active interior router"))
+		e.core.NoteEvent(c.peerEvent(incident.RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}
@@ -118,11 +119,11 @@ func (e *edge) removeUplink(c *Conn) {
 	e.markStaleReachability(c)
 	e.noteMulticastGap(c)
 	e.deactivate()
-	e.core.NoteEvent(c.peerEvent(RouterLost, "the active interior router"))
+	e.core.NoteEvent(c.peerEvent(incident.RouterLost, "the active interior router"))
 	e.sortUsableFirst()
 	if next := e.active(); next != nil {
 		e.core.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, activating alternate id=%d", c.opts.ID, next.opts.ID)
-		e.core.NoteEvent(next.peerEvent(RouterReached, "the active interior router"))
+		e.core.NoteEvent(next.peerEvent(incident.RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}

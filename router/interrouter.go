@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/router/internal/annotation"
 	"qdrouter/router/internal/control"
+	"qdrouter/router/internal/incident"
 	"qdrouter/router/internal/window"
 	"qdrouter/router/linkstate"
 )
@@ -229,7 +230,7 @@ func (co *core) performAction(a linkstate.Action) {
 			}
 		}
 	case linkstate.Duplicate:
-		co.NoteFailure(Failure{What: DuplicateRouter, Container: a.ID,
+		co.NoteFailure(Failure{What: incident.DuplicateRouter, Container: a.ID,
 			Reason: fmt.Sprintf("two routers have the id %s: %s and %s", a.ID, co.describeSource(a.One), co.describeSource(a.Other))})
 	case linkstate.Log:
 		co.logf(string(a.Module), a.Level, "%s", a.Text)

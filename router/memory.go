@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/incident"
 )
 
 // partialLimit returns how many bytes of partial messages a connection may hold if p is one of
@@ -256,7 +257,7 @@ func (r *Router) checkMemoryHolders(now int64) {
 func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	m := &r.memory
 	m.unlogged += n
-	f := Failure{What: MessagesRefused, Count: n, Reason: string(amqp.ErrCondResourceLimitExceeded) + ": " + noMemory}
+	f := Failure{What: incident.MessagesRefused, Count: n, Reason: string(amqp.ErrCondResourceLimitExceeded) + ": " + noMemory}
 	whose := ""
 	if most != nil {
 		f.Where, f.ConnectionID, f.Host, f.Container, f.User = most.configuredHostPort(), most.opts.ID, most.opts.Host, most.ContainerID(), most.opts.User

@@ -15,6 +15,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router/internal/control"
+	"qdrouter/router/internal/incident"
 	"qdrouter/router/linkstate"
 )
 
@@ -95,7 +96,7 @@ func TestMemoryFull(t *testing.T) {
 	var f Failure
 	eventually(t, "the failure is recorded", func() bool {
 		all := g.r.Failures().Recent
-		i := slices.IndexFunc(all, func(f Failure) bool { return f.What == MessagesRefused })
+		i := slices.IndexFunc(all, func(f Failure) bool { return f.What == incident.MessagesRefused })
 		if i >= 0 {
 			f = all[i]
 		}

@@ -162,9 +162,9 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		lost := func(severity problem.Severity, whom string) {
 			raise(problem.RouterLost.New(severity, e.Container, "Router %s has lost %s", r.opts.ID, whom).From(e.Time))
 		}
-		isRecentLoss := e.What == RouterLost && r.opts.Mode != Edge && time.Since(e.Time) < problem.Window
+		isRecentLoss := e.What == incident.RouterLost && r.opts.Mode != Edge && time.Since(e.Time) < problem.Window
 		switch {
-		case e.What == DuplicateRouter && r.pathsToEdge(e.Container) > 1:
+		case e.What == incident.DuplicateRouter && r.pathsToEdge(e.Container) > 1:
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
 		case !isRecentLoss || reached || r.pathsToEdge(e.Container) > 0:
 		case e.ConnectionID != 0:
@@ -181,7 +181,7 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 func (c *Conn) noteCut() {
 	r, peer := c.r, c.ContainerID()
 	if c.opts.Role == RoleEdge && c.opts.Incoming {
-		r.NoteEvent(c.peerEvent(RouterLost, "edge router "+peer+": "+c.closeReason()))
+		r.NoteEvent(c.peerEvent(incident.RouterLost, "edge router "+peer+": "+c.closeReason()))
 	}
 	r.opts.Problems.Note(problem.RouterFlaps.New(problem.Warning, min(r.opts.ID, peer)+" "+max(r.opts.ID, peer),
 		"Router %s keeps losing its connection to router %s", r.opts.ID, peer))

@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/incident"
 )
 
 // All senders to queues share the connection that leads to a broker, so that connection's memory
@@ -85,8 +86,8 @@ func (lc *lockedConn) noteDropped(out *outLink, count int, why string) {
 	switch {
 	case count == 0:
 	case out.backlog != nil:
-		lc.r.NoteFailure(Failure{What: MessagesDropped, Address: out.brokerLink.queue, Count: uint64(count), Reason: why})
+		lc.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: out.brokerLink.queue, Count: uint64(count), Reason: why})
 	default:
-		lc.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: uint64(count), Reason: "they could not wait any longer for the interior router's rate limit"})
+		lc.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: out.target, Count: uint64(count), Reason: "they could not wait any longer for the interior router's rate limit"})
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/edgeproto"
+	"qdrouter/router/internal/incident"
 )
 
 // An anonymous sender gets the far half of a routed link for each link-routed address that it sends
@@ -302,7 +303,7 @@ func (t *routedTarget) end(err *amqp.Error) {
 	}
 	out.conn.unlock()
 	if dropped > 0 {
-		co.NoteFailure(Failure{What: MessagesDropped, Address: t.key.to, Count: dropped, Reason: why.Error()})
+		co.NoteFailure(Failure{What: incident.MessagesDropped, Address: t.key.to, Count: dropped, Reason: why.Error()})
 		co.routed.detachSender(in, why)
 	}
 }

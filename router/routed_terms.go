@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/external"
+	"qdrouter/router/internal/incident"
 )
 
 // A link's "terms" are its conditions, such as the size limit and the settle modes. An external
@@ -89,7 +90,7 @@ func (lc *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) boo
 		lc.abandonCopy(it.copy, it.creditTo, it.settled, out, outcome, b)
 	}
 	if why, _ := amqp.DecodeRejected(outcome); it.settled {
-		lc.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})
+		lc.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})
 	}
 	if !out.isRouted() {
 		return true

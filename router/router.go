@@ -17,6 +17,7 @@ import (
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/clientid"
+	"qdrouter/router/internal/incident"
 	"qdrouter/router/internal/merge"
 	"qdrouter/router/internal/window"
 	"qdrouter/router/linkstate"
@@ -229,7 +230,7 @@ func (r *Router) addConn(c *Conn) {
 func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.opts.ID)
-		r.NoteEvent(c.peerEvent(ConnectionClosed, c.closeReason()))
+		r.NoteEvent(c.peerEvent(incident.ConnectionClosed, c.closeReason()))
 		if c.leadsToNeighbour() && !c.reader.closed {
 			c.noteCut()
 		}

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/testkit/testsize"
+	"qdrouter/router/internal/incident"
 )
 
 // slowConsumerEvents returns the addresses of the SlowConsumer events, with the number of events for each.
@@ -14,7 +15,7 @@ func slowConsumerEvents(r *Router) map[string]uint64 {
 	counts := map[string]uint64{}
 	events, _ := r.Events()
 	for _, e := range events {
-		if e.What == SlowConsumer {
+		if e.What == incident.SlowConsumer {
 			counts[e.Address] += e.Count
 		}
 	}

@@ -271,7 +271,7 @@ func (lc *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 		return
 	}
 	out.stall.nextSlowEvent = now + slowEventInterval
-	f := lc.peerEvent(SlowConsumer, reason)
+	f := lc.peerEvent(incident.SlowConsumer, reason)
 	f.Link = out.amqp.Name
 	f.Direction = "out"
 	f.Address = out.source

@@ -8,6 +8,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/incident"
 )
 
 // An address without a broker stores no messages and applies no filters. This file ensures that the
@@ -193,5 +194,5 @@ func (co *core) reportBypass(name string, links []*link) {
 	reason := fmt.Sprintf("this router delivered messages directly before it knew the topic (count: %d), so the other subscriptions lack them. "+
 		"Unless the topic is new, give this router a stateDir, or an address section with brokered: yes", delivered)
 	co.logf("ROUTER_CORE", Warning, "Topic %q bypassed: %s", name, reason)
-	co.NoteFailure(Failure{What: TopicBypassed, Address: name, Reason: reason})
+	co.NoteFailure(Failure{What: incident.TopicBypassed, Address: name, Reason: reason})
 }

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/internal/commitgate"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/incident"
 )
 
 // Package commitgate gives the senders of a transaction more credit than their queues offer. This
@@ -61,7 +62,7 @@ func (in *inLink) dropParked() {
 	if in.parkedBytes == 0 {
 		return
 	}
-	in.conn.r.NoteFailure(Failure{What: MessagesDropped, Address: string(in.targetAddress), Count: uint64(in.parkedMessages),
+	in.conn.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: string(in.targetAddress), Count: uint64(in.parkedMessages),
 		Reason: "their sender has left before the address had a consumer"})
 	in.RefundParked()
 }

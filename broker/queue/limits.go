@@ -9,9 +9,6 @@ type Defaults struct {
 	FlowResume int64 // percentage of each maximum below which senders resume
 }
 
-// StandardDefaults apply to a broker that configures no defaults.
-var StandardDefaults = Defaults{QueueLimit: 104857600, FlowStop: 80, FlowResume: 70}
-
 // Check validates the defaults. The error names the attribute.
 func (d Defaults) Check() error {
 	switch {

@@ -74,3 +74,6 @@ func TestDefaultsInPerCentAreChecked(t *testing.T) {
 		}
 	}
 }
+
+// StandardDefaults apply to a broker that configures no defaults.
+var StandardDefaults = Defaults{QueueLimit: 104857600, FlowStop: 80, FlowResume: 70}

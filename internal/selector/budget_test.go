@@ -2,6 +2,7 @@ package selector
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"regexp"
 	"runtime"
@@ -151,4 +152,11 @@ func BenchmarkGrowth(b *testing.B) {
 			})
 		}
 	}
+}
+
+// Match reports whether an encoded message with the given delivery count matches the selector. It
+// reads each section that it needs once. A malformed message does not match, nor does one whose
+// evaluation exceeds the step budget.
+func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
+	return s.match(message, deliveryCount, amqp.Opt[int64]{}, math.MaxInt)
 }

@@ -83,13 +83,6 @@ var fields = map[string]identifier{
 	"amqp.group_sequence": {section: properties, field: 11}, "amqp.reply_to_group_id": {section: properties, field: 12},
 }
 
-// Match reports whether an encoded message with the given delivery count matches the selector. It
-// reads each section that it needs once. A malformed message does not match, nor does one whose
-// evaluation exceeds the step budget.
-func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
-	return s.match(message, deliveryCount, amqp.Opt[int64]{}, math.MaxInt)
-}
-
 // MatchQueued reports whether a queued message matches the selector. The message expires at the
 // given time, in Unix milliseconds. With 0 it does not expire, and the selector does not see the
 // ttl or the absolute-expiry-time that it arrived with.

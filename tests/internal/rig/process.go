@@ -99,9 +99,6 @@ func (p *Process) Kill(t testing.TB) {
 	p.cmd = nil
 }
 
-// PID returns the id of the process.
-func (p *Process) PID() int { return p.cmd.Process.Pid }
-
 // Do sends a command to the program and returns its reply.
 func (p *Process) Do(command string, args ...any) (string, error) {
 	p.mu.Lock()

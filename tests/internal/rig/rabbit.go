@@ -379,17 +379,6 @@ func (r *Rabbit) Depth(t testing.TB, name string) int {
 	return n
 }
 
-// Ready returns the number of messages in a queue that have not been delivered to a receiver.
-func (r *Rabbit) Ready(t testing.TB, name string) int {
-	t.Helper()
-	n, err := strconv.Atoi(r.eval(t, fmt.Sprintf(`{ok, Q} = rabbit_amqqueue:lookup(%s),
-		[{messages_ready, N}] = rabbit_amqqueue:info(Q, [messages_ready]), N`, rabbitQueue(name))))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
-}
-
 func rabbitQueue(name string) string {
 	return fmt.Sprintf(`rabbit_misc:r(<<"/">>, queue, <<%q>>)`, name)
 }
