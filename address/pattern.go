@@ -175,16 +175,16 @@ func (n *patternNode[T]) remove(tokens []string) (empty bool) {
 func (n *patternNode[T]) isLeaf() bool { return n.star == nil && n.hash == nil && len(n.exact) == 0 }
 
 // Match returns the value of the best pattern for an address.
-func (p *Patterns[T]) Match(address string) (v T, ok bool) { return p.MatchFunc(address, nil) }
+func (p *Patterns[T]) Match(address string) (v T, ok bool) { return p.matchFunc(address, nil) }
 
-// MatchBounded is [Patterns.MatchFunc] in the steps that [Pattern.Cost] states, for patterns that peers can add. An address of more than
+// MatchBounded is matchFunc in the steps that [Pattern.Cost] states, for patterns that peers can add. An address of more than
 // [MaxWords] matches no pattern that has words after a '#'.
 func (p *Patterns[T]) MatchBounded(address string, accept func(T) bool) (v T, ok bool) {
 	return p.search(&patternSearch[T]{accept: accept, tooLong: hasTooManyWords(address)}, address)
 }
 
-// MatchFunc is [Patterns.Match] among the patterns whose value accept returns true for. A nil function accepts all.
-func (p *Patterns[T]) MatchFunc(address string, accept func(T) bool) (v T, ok bool) {
+// matchFunc is [Patterns.Match] among the patterns whose value accept returns true for. A nil function accepts all.
+func (p *Patterns[T]) matchFunc(address string, accept func(T) bool) (v T, ok bool) {
 	return p.search(&patternSearch[T]{accept: accept}, address)
 }
 

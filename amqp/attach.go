@@ -174,7 +174,7 @@ func (a *Attach) decodeTermini(f *fields) {
 		return
 	}
 	switch code, _ := PerformativeCode(v); {
-	case code == CodeCoordinator:
+	case code == codeCoordinator:
 		a.Coordinator = new(Coordinator)
 		f.nested("target", v, a.Coordinator.decode)
 	case code == CodeTarget || !isDescribed(v):
@@ -307,14 +307,14 @@ type Coordinator struct {
 
 // Append appends c as a described list.
 func (c *Coordinator) Append(b []byte) []byte {
-	w := beginComposite(b, CodeCoordinator)
+	w := beginComposite(b, codeCoordinator)
 	w.raw(c.Capabilities)
 	return w.done()
 }
 
 // decode decodes the encoded coordinator v into c.
 func (c *Coordinator) decode(v Raw) error {
-	f, err := openComposite(v, CodeCoordinator, "coordinator", 1)
+	f, err := openComposite(v, codeCoordinator, "coordinator", 1)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func (c *composite) wrote() {
 }
 
 func (c *composite) mandatoryUint(v uint32) {
-	c.b = AppendUint(c.b, v)
+	c.b = appendUint(c.b, v)
 	c.wrote()
 }
 
@@ -75,7 +75,7 @@ func (c *composite) ubyte(v Opt[uint8]) {
 		c.null()
 		return
 	}
-	c.b = AppendUbyte(c.b, v.V)
+	c.b = appendUbyte(c.b, v.V)
 	c.wrote()
 }
 
@@ -84,7 +84,7 @@ func (c *composite) ushort(v Opt[uint16]) {
 		c.null()
 		return
 	}
-	c.b = AppendUshort(c.b, v.V)
+	c.b = appendUshort(c.b, v.V)
 	c.wrote()
 }
 
@@ -110,7 +110,7 @@ func (c *composite) timestamp(v Opt[Timestamp]) {
 		c.null()
 		return
 	}
-	c.b = AppendTimestamp(c.b, v.V)
+	c.b = appendTimestamp(c.b, v.V)
 	c.wrote()
 }
 

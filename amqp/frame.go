@@ -78,10 +78,10 @@ func AppendFrame(b []byte, typ uint8, channel uint16, p Performative) []byte {
 // AppendTransferFrame appends a frame with a transfer and its payload.
 func AppendTransferFrame(b []byte, channel uint16, t *Transfer, payload []byte) []byte {
 	if !t.short() {
-		return append(AppendTransferFrameHeader(b, channel, t, len(payload)), payload...)
+		return append(appendTransferFrameHeader(b, channel, t, len(payload)), payload...)
 	}
 	start := len(b)
-	b = slices.Grow(b, FrameHeaderSize+t.MaxSize()+len(payload))
+	b = slices.Grow(b, FrameHeaderSize+t.maxSize()+len(payload))
 	p := b[start:cap(b)]
 	n := FrameHeaderSize + t.put(p[FrameHeaderSize:])
 	n += copy(p[n:], payload)
@@ -89,9 +89,9 @@ func AppendTransferFrame(b []byte, channel uint16, t *Transfer, payload []byte) 
 	return b[:start+n]
 }
 
-// AppendTransferFrameHeader appends a transfer frame without its payload, which has the given length and which the caller sends
+// appendTransferFrameHeader appends a transfer frame without its payload, which has the given length and which the caller sends
 // separately.
-func AppendTransferFrameHeader(b []byte, channel uint16, t *Transfer, payload int) []byte {
+func appendTransferFrameHeader(b []byte, channel uint16, t *Transfer, payload int) []byte {
 	start := len(b)
 	b = t.Append(append(b, frameHeaderPlaceholder...))
 	putFrameHeader(b[start:], channel, len(b)-start+payload)

@@ -61,7 +61,7 @@ func TestAppendFrames(t *testing.T) {
 		{"end", AppendFrame(nil, FrameAMQP, 0x1234, &End{}), "00 00 00 0c 02 00 12 34 00 53 17 45"},
 		{"SASL outcome", AppendFrame(nil, FrameSASL, 0, &SASLOutcome{}), "00 00 00 10 02 01 00 00 00 53 44 c0 03 01 50 00"},
 		{"transfer", AppendTransferFrame(nil, 0xfffe, transfer, []byte("pay")), "00 00 00 18 02 00 ff fe 00 53 14 c0 08 03 52 01 52 02 a0 01 74 70 61 79"},
-		{"transfer, without its payload", AppendTransferFrameHeader(nil, 1, transfer, 3), "00 00 00 18 02 00 00 01 00 53 14 c0 08 03 52 01 52 02 a0 01 74"},
+		{"transfer, without its payload", appendTransferFrameHeader(nil, 1, transfer, 3), "00 00 00 18 02 00 00 01 00 53 14 c0 08 03 52 01 52 02 a0 01 74"},
 		{"transfer with a long tag", AppendTransferFrame(nil, 1, longTag, []byte("pay")),
 			"00 00 01 4a 02 00 00 01 00 53 14 d0 00 00 01 37 00 00 00 03 43 40 b0 00 00 01 2c" + rep("74", 300) + "70 61 79"},
 		{"disposition", AppendDispositionFrame(nil, 1, &Disposition{Role: RoleReceiver, First: 1, Settled: true, State: StateAccepted}),
@@ -102,7 +102,7 @@ func TestHotPathsDoNotAllocate(t *testing.T) {
 	}
 	noAllocs("transfer frame", func() { AppendTransferFrame(buf, 1, &benchTransfer, payload) })
 	noAllocs("transfer frame with a long tag", func() { AppendTransferFrame(buf, 1, longTag, payload) })
-	noAllocs("transfer frame header", func() { AppendTransferFrameHeader(buf, 1, &benchTransfer, 1<<20) })
+	noAllocs("transfer frame header", func() { appendTransferFrameHeader(buf, 1, &benchTransfer, 1<<20) })
 	noAllocs("disposition frame", func() { AppendDispositionFrame(buf, 1, disposition) })
 	noAllocs("flow frame", func() { AppendFlowFrame(buf, 1, &benchFlow) })
 	noAllocs("frame header", func() { _, _, _ = ParseFrameHeader(buf[:8], 16384) })

@@ -206,11 +206,11 @@ func (l *Link) sendFrame(d *OutDelivery, first, last, aborted bool, p1, p2, p3 [
 	}
 	start := len(c.Out)
 	total := len(p1) + len(p2) + len(p3)
-	b := AppendTransferFrameHeader(c.Out, s.channel, &t, 0)
+	b := appendTransferFrameHeader(c.Out, s.channel, &t, 0)
 	room := max(c.frameLimit()-(len(b)-start), 0)
 	if total <= room && last {
 		t.More = false
-		b = AppendTransferFrameHeader(b[:start], s.channel, &t, 0)
+		b = appendTransferFrameHeader(b[:start], s.channel, &t, 0)
 	}
 	for _, p := range [...][]byte{p1, p2, p3} {
 		n := min(len(p), room)

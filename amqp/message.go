@@ -184,10 +184,10 @@ func (m *Message) appendBody(b []byte) []byte {
 	case BodySequence:
 		switch body := m.Body.(type) {
 		case List:
-			return appendList(append(b, codeDescribed, codeSmallUlong, CodeSequence), body)
+			return appendList(append(b, codeDescribed, codeSmallUlong, codeSequence), body)
 		case []List:
 			for _, list := range body {
-				b = appendList(append(b, codeDescribed, codeSmallUlong, CodeSequence), list)
+				b = appendList(append(b, codeDescribed, codeSmallUlong, codeSequence), list)
 			}
 			return b
 		}
@@ -263,7 +263,7 @@ func (m *Message) decodeBody(b []byte) {
 			m.BodyKind, m.Body = BodyValue, v
 		case CodeData:
 			data = append(data, v.([]byte))
-		case CodeSequence:
+		case codeSequence:
 			lists = append(lists, v.(List))
 		}
 	}

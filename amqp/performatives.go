@@ -28,17 +28,17 @@ const (
 	CodeDeleteOnNoMessages        = 0x2d
 	CodeDeleteOnNoLinksOrMessages = 0x2e
 
-	CodeCoordinator        = 0x30
+	codeCoordinator        = 0x30
 	CodeDeclare            = 0x31
 	CodeDischarge          = 0x32
 	CodeDeclared           = 0x33
 	CodeTransactionalState = 0x34
 
-	CodeSASLMechanisms = 0x40
-	CodeSASLInit       = 0x41
-	CodeSASLChallenge  = 0x42
-	CodeSASLResponse   = 0x43
-	CodeSASLOutcome    = 0x44
+	codeSASLMechanisms = 0x40
+	codeSASLInit       = 0x41
+	codeSASLChallenge  = 0x42
+	codeSASLResponse   = 0x43
+	codeSASLOutcome    = 0x44
 
 	CodeHeader                = 0x70
 	CodeDeliveryAnnotations   = 0x71
@@ -46,7 +46,7 @@ const (
 	CodeProperties            = 0x73
 	CodeApplicationProperties = 0x74
 	CodeData                  = 0x75
-	CodeSequence              = 0x76
+	codeSequence              = 0x76
 	CodeValue                 = 0x77
 	CodeFooter                = 0x78
 )
@@ -97,7 +97,7 @@ func symbolCode(name []byte) uint64 {
 	case "amqp:delete-on-no-links-or-messages:list":
 		return CodeDeleteOnNoLinksOrMessages
 	case "amqp:coordinator:list":
-		return CodeCoordinator
+		return codeCoordinator
 	case "amqp:declare:list":
 		return CodeDeclare
 	case "amqp:discharge:list":
@@ -107,15 +107,15 @@ func symbolCode(name []byte) uint64 {
 	case "amqp:transactional-state:list":
 		return CodeTransactionalState
 	case "amqp:sasl-mechanisms:list":
-		return CodeSASLMechanisms
+		return codeSASLMechanisms
 	case "amqp:sasl-init:list":
-		return CodeSASLInit
+		return codeSASLInit
 	case "amqp:sasl-challenge:list":
-		return CodeSASLChallenge
+		return codeSASLChallenge
 	case "amqp:sasl-response:list":
-		return CodeSASLResponse
+		return codeSASLResponse
 	case "amqp:sasl-outcome:list":
-		return CodeSASLOutcome
+		return codeSASLOutcome
 	case "amqp:header:list":
 		return CodeHeader
 	case "amqp:delivery-annotations:map":
@@ -129,7 +129,7 @@ func symbolCode(name []byte) uint64 {
 	case "amqp:data:binary":
 		return CodeData
 	case "amqp:amqp-sequence:list":
-		return CodeSequence
+		return codeSequence
 	case "amqp:amqp-value:*":
 		return CodeValue
 	case "amqp:footer:map":

@@ -173,20 +173,20 @@ var names = map[byte]Symbol{
 	CodeOpen: "amqp:open:list", CodeBegin: "amqp:begin:list", CodeAttach: "amqp:attach:list", CodeFlow: "amqp:flow:list",
 	CodeTransfer: "amqp:transfer:list", CodeDisposition: "amqp:disposition:list", CodeDetach: "amqp:detach:list",
 	CodeEnd: "amqp:end:list", CodeClose: "amqp:close:list",
-	CodeSASLMechanisms: "amqp:sasl-mechanisms:list", CodeSASLInit: "amqp:sasl-init:list", CodeSASLChallenge: "amqp:sasl-challenge:list",
-	CodeSASLResponse: "amqp:sasl-response:list", CodeSASLOutcome: "amqp:sasl-outcome:list",
+	codeSASLMechanisms: "amqp:sasl-mechanisms:list", codeSASLInit: "amqp:sasl-init:list", codeSASLChallenge: "amqp:sasl-challenge:list",
+	codeSASLResponse: "amqp:sasl-response:list", codeSASLOutcome: "amqp:sasl-outcome:list",
 }
 
 // fieldCounts is how many fields the standard defines.
 var fieldCounts = map[byte]int{
 	CodeOpen: 10, CodeBegin: 8, CodeAttach: 14, CodeFlow: 11, CodeTransfer: 11, CodeDisposition: 6, CodeDetach: 3, CodeEnd: 1, CodeClose: 1,
-	CodeSASLMechanisms: 1, CodeSASLInit: 3, CodeSASLChallenge: 1, CodeSASLResponse: 1, CodeSASLOutcome: 2,
+	codeSASLMechanisms: 1, codeSASLInit: 3, codeSASLChallenge: 1, codeSASLResponse: 1, codeSASLOutcome: 2,
 }
 
 // mandatory has the fields that must be present, counted from 0. The container-id of an open is not among them (CFG R28).
 var mandatory = map[byte][]int{
 	CodeBegin: {1, 2, 3}, CodeAttach: {0, 1, 2}, CodeFlow: {1, 2, 3}, CodeTransfer: {0}, CodeDisposition: {0, 1}, CodeDetach: {0},
-	CodeSASLMechanisms: {0}, CodeSASLInit: {0}, CodeSASLChallenge: {0}, CodeSASLResponse: {0}, CodeSASLOutcome: {0},
+	codeSASLMechanisms: {0}, codeSASLInit: {0}, codeSASLChallenge: {0}, codeSASLResponse: {0}, codeSASLOutcome: {0},
 }
 
 // TestFieldsAreChecked: a field of the wrong type, a mandatory field that is
@@ -199,7 +199,7 @@ func TestFieldsAreChecked(t *testing.T) {
 		b := wire(tt.wire)
 		code := b[2]
 		decode := DecodePerformative
-		if code >= CodeSASLMechanisms {
+		if code >= codeSASLMechanisms {
 			decode = DecodeSASL
 		}
 		refused := func(what string, field int, fields []Raw) {
@@ -495,8 +495,8 @@ func TestHotPathsMatchTheGeneralCodec(t *testing.T) {
 		if want := tr.appendLong(nil); !bytes.Equal(b, want) {
 			t.Fatalf("%+v encodes as %x, want %x", tr, b, want)
 		}
-		if len(b) > tr.MaxSize() {
-			t.Fatalf("%+v takes %d octets, MaxSize %d", tr, len(b), tr.MaxSize())
+		if len(b) > tr.maxSize() {
+			t.Fatalf("%+v takes %d octets, MaxSize %d", tr, len(b), tr.maxSize())
 		}
 		var plain, hot Transfer
 		if n, err := plain.decodeAny(b); n != len(b) || err != nil || !reflect.DeepEqual(&plain, tr) {

@@ -4,8 +4,8 @@ package amqp
 const (
 	SASLCodeOK      uint8 = 0 // authenticated
 	SASLCodeAuth    uint8 = 1 // the credentials are wrong
-	SASLCodeSys     uint8 = 2 // the system failed
-	SASLCodeSysPerm uint8 = 3 // permanent system error
+	saslCodeSys     uint8 = 2 // the system failed
+	saslCodeSysPerm uint8 = 3 // permanent system error
 	SASLCodeSysTemp uint8 = 4 // transient system error
 )
 
@@ -17,15 +17,15 @@ func DecodeSASL(body []byte) (p Performative, n int, err error) {
 		return nil, 0, withTypeName("frame body", skipError(n))
 	}
 	switch code {
-	case CodeSASLMechanisms:
+	case codeSASLMechanisms:
 		return decodeInto(&SASLMechanisms{}, body)
-	case CodeSASLInit:
+	case codeSASLInit:
 		return decodeInto(&SASLInit{}, body)
-	case CodeSASLChallenge:
+	case codeSASLChallenge:
 		return decodeInto(&SASLChallenge{}, body)
-	case CodeSASLResponse:
+	case codeSASLResponse:
 		return decodeInto(&SASLResponse{}, body)
-	case CodeSASLOutcome:
+	case codeSASLOutcome:
 		return decodeInto(&SASLOutcome{}, body)
 	}
 	return nil, 0, unknownDescriptor(code)
@@ -36,7 +36,7 @@ type SASLMechanisms struct{ Mechanisms []Symbol }
 
 // Append appends m as a described list, the mechanisms always as an array.
 func (m *SASLMechanisms) Append(b []byte) []byte {
-	c := beginComposite(b, CodeSASLMechanisms)
+	c := beginComposite(b, codeSASLMechanisms)
 	c.b = AppendValue(c.b, m.Mechanisms)
 	c.wrote()
 	return c.done()
@@ -45,7 +45,7 @@ func (m *SASLMechanisms) Append(b []byte) []byte {
 // Decode sets m to the mechanisms at the start of body, which may be a single
 // symbol, and returns their length.
 func (m *SASLMechanisms) Decode(body []byte) (n int, err error) {
-	f, n, err := readComposite(body, CodeSASLMechanisms, "sasl-mechanisms", 1)
+	f, n, err := readComposite(body, codeSASLMechanisms, "sasl-mechanisms", 1)
 	if err != nil {
 		return 0, err
 	}
@@ -65,7 +65,7 @@ type SASLInit struct {
 
 // Append appends i as a described list.
 func (i *SASLInit) Append(b []byte) []byte {
-	c := beginComposite(b, CodeSASLInit)
+	c := beginComposite(b, codeSASLInit)
 	c.mandatorySymbol(i.Mechanism)
 	if i.InitialResponse.Set {
 		c.mandatoryBinary(i.InitialResponse.V)
@@ -78,7 +78,7 @@ func (i *SASLInit) Append(b []byte) []byte {
 
 // Decode sets i to the init at the start of body and returns its length.
 func (i *SASLInit) Decode(body []byte) (n int, err error) {
-	f, n, err := readComposite(body, CodeSASLInit, "sasl-init", 3)
+	f, n, err := readComposite(body, codeSASLInit, "sasl-init", 3)
 	if err != nil {
 		return 0, err
 	}
@@ -95,14 +95,14 @@ type SASLChallenge struct{ Challenge []byte }
 
 // Append appends c as a described list.
 func (c *SASLChallenge) Append(b []byte) []byte {
-	w := beginComposite(b, CodeSASLChallenge)
+	w := beginComposite(b, codeSASLChallenge)
 	w.mandatoryBinary(c.Challenge)
 	return w.done()
 }
 
 // Decode sets c to the challenge at the start of body and returns its length.
 func (c *SASLChallenge) Decode(body []byte) (n int, err error) {
-	f, n, err := readComposite(body, CodeSASLChallenge, "sasl-challenge", 1)
+	f, n, err := readComposite(body, codeSASLChallenge, "sasl-challenge", 1)
 	if err != nil {
 		return 0, err
 	}
@@ -115,14 +115,14 @@ type SASLResponse struct{ Response []byte }
 
 // Append appends r as a described list.
 func (r *SASLResponse) Append(b []byte) []byte {
-	c := beginComposite(b, CodeSASLResponse)
+	c := beginComposite(b, codeSASLResponse)
 	c.mandatoryBinary(r.Response)
 	return c.done()
 }
 
 // Decode sets r to the response at the start of body and returns its length.
 func (r *SASLResponse) Decode(body []byte) (n int, err error) {
-	f, n, err := readComposite(body, CodeSASLResponse, "sasl-response", 1)
+	f, n, err := readComposite(body, codeSASLResponse, "sasl-response", 1)
 	if err != nil {
 		return 0, err
 	}
@@ -138,7 +138,7 @@ type SASLOutcome struct {
 
 // Append appends o as a described list.
 func (o *SASLOutcome) Append(b []byte) []byte {
-	c := beginComposite(b, CodeSASLOutcome)
+	c := beginComposite(b, codeSASLOutcome)
 	c.ubyte(Some(o.Code))
 	c.binary(o.AdditionalData)
 	return c.done()
@@ -146,7 +146,7 @@ func (o *SASLOutcome) Append(b []byte) []byte {
 
 // Decode sets o to the outcome at the start of body and returns its length.
 func (o *SASLOutcome) Decode(body []byte) (n int, err error) {
-	f, n, err := readComposite(body, CodeSASLOutcome, "sasl-outcome", 2)
+	f, n, err := readComposite(body, codeSASLOutcome, "sasl-outcome", 2)
 	if err != nil {
 		return 0, err
 	}

@@ -147,7 +147,7 @@ func skipSection(code uint64, b []byte, n int) int {
 	}
 	var ok bool
 	switch c := b[0]; code {
-	case CodeHeader, CodeProperties, CodeSequence:
+	case CodeHeader, CodeProperties, codeSequence:
 		ok = c == codeList8 || c == codeList32 || c == codeList0
 	case CodeData:
 		ok = c == codeBin8 || c == codeBin32

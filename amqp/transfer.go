@@ -27,7 +27,7 @@ func (t *Transfer) Append(b []byte) []byte {
 		return t.appendLong(b)
 	}
 	start := len(b)
-	b = slices.Grow(b, t.MaxSize())
+	b = slices.Grow(b, t.maxSize())
 	n := t.put(b[start:cap(b)])
 	return b[:start+n]
 }
@@ -57,15 +57,15 @@ const transferFixed = 3 + 9 + // descriptor, list
 	2 + // rcv-settle-mode
 	6 // settled, more, state if absent, resume, aborted, batchable
 
-// MaxSize returns an upper bound on the encoded length of t.
-func (t *Transfer) MaxSize() int {
+// maxSize returns an upper bound on the encoded length of t.
+func (t *Transfer) maxSize() int {
 	return transferFixed + len(t.DeliveryTag) + len(t.State)
 }
 
 // short reports whether t fits a list8 whatever its other fields are.
 func (t *Transfer) short() bool { return len(t.DeliveryTag)+len(t.State) <= 200 }
 
-// put writes t, which must be short, to p, which must hold MaxSize octets.
+// put writes t, which must be short, to p, which must hold maxSize octets.
 func (t *Transfer) put(p []byte) int {
 	_ = p[transferFixed-1]
 	p[0], p[1], p[2], p[3] = codeDescribed, codeSmallUlong, CodeTransfer, codeList8

@@ -34,7 +34,7 @@ func TestNamedFilesMustBeRegularAndBounded(t *testing.T) {
 		if err := create(path); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := ResolvePassword(SSLProfilePassword, "file:"+path); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := resolvePassword(sslProfilePassword, "file:"+path); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("password file: %v, want %q", err, want)
 		}
 		if err := os.WriteFile(conf, fmt.Appendf(nil, "policy {\n policyDir: %s\n}\n", dir), 0o600); err != nil {

@@ -11,21 +11,21 @@ import (
 	"qdrouter/internal/files/textfile"
 )
 
-// PasswordKind identifies the entity that a password belongs to, which determines the prefixes it may have (CFG S4).
-type PasswordKind int
+// passwordKind identifies the entity that a password belongs to, which determines the prefixes it may have (CFG S4).
+type passwordKind int
 
 // The kinds of passwords.
 const (
-	SSLProfilePassword PasswordKind = iota
-	ConnectorPassword               // "literal:" is not a prefix for this kind
+	sslProfilePassword passwordKind = iota
+	connectorPassword               // "literal:" is not a prefix for this kind
 )
 
 // maxPassword is the number of bytes that are read from a password file (CFG S4).
 const maxPassword = 199
 
-// ResolvePassword returns the password for a configured value, which is env:NAME, file:PATH, pass:TEXT, literal:TEXT or the
+// resolvePassword returns the password for a configured value, which is env:NAME, file:PATH, pass:TEXT, literal:TEXT or the
 // password itself (CFG S4, S6). The error reveals no more than the name of a variable or file.
-func ResolvePassword(kind PasswordKind, value string) (password string, warnings []Warning, err error) {
+func resolvePassword(kind passwordKind, value string) (password string, warnings []Warning, err error) {
 	if value == Mask {
 		return "", nil, &passwordError{"the password is " + Mask + ", the placeholder that management shows for secrets; set the real password"}
 	}
@@ -39,7 +39,7 @@ func ResolvePassword(kind PasswordKind, value string) (password string, warnings
 	if path, ok := strings.CutPrefix(value, "file:"); ok {
 		return readPassword(path)
 	}
-	if text, ok := strings.CutPrefix(value, "literal:"); ok && kind == SSLProfilePassword {
+	if text, ok := strings.CutPrefix(value, "literal:"); ok && kind == sslProfilePassword {
 		value = text
 	} else {
 		value = strings.TrimPrefix(value, "pass:")
@@ -91,9 +91,9 @@ func readPassword(path string) (password string, warnings []Warning, err error) 
 func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	switch {
 	case e.Type.Name == "connector" && e.Has("saslPassword"):
-		return e.resolvePassword(ConnectorPassword, "saslPassword")
+		return e.resolvePassword(connectorPassword, "saslPassword")
 	case e.Type.Name == "sslProfile" && e.Has("password"):
-		return e.resolvePassword(SSLProfilePassword, "password")
+		return e.resolvePassword(sslProfilePassword, "password")
 	case e.Type.Name == "sslProfile" && e.Has("passwordFile"):
 		warning := Warning{Module: "CONN_MGR", Level: "warning", Kind: Deprecation, Text: "Attribute passwordFile of entity sslProfile has been deprecated. " +
 			"Use password field with the file: prefix instead."}
@@ -108,13 +108,13 @@ func (e *Entity) ProxyPassword() (password string, warnings []Warning, err error
 	if e.Str("proxyPassword") == "" {
 		return "", nil, nil
 	}
-	return e.resolvePassword(ConnectorPassword, "proxyPassword")
+	return e.resolvePassword(connectorPassword, "proxyPassword")
 }
 
-func (e *Entity) resolvePassword(kind PasswordKind, attr string) (string, []Warning, error) {
+func (e *Entity) resolvePassword(kind passwordKind, attr string) (string, []Warning, error) {
 	origin := e.origins[attr]
 	value := e.Str(attr)
-	password, warnings, err := ResolvePassword(kind, value)
+	password, warnings, err := resolvePassword(kind, value)
 	if err != nil && origin == fileFromVariable && !mayExist(strings.TrimPrefix(value, "file:")) {
 		password, err = value, nil // a password may start with anything
 		warnings = append(warnings, Warning{Module: "CONN_MGR", Level: "warning", Text: fmt.Sprintf(

@@ -252,7 +252,7 @@ func resolveAttributes(attributes []Attribute, inNewType bool) {
 		a := &attributes[i]
 		a.legacyErrors = !inNewType && !a.New
 		if a.Type == Integer && a.Unit == 0 && strings.HasSuffix(a.Name, "Seconds") {
-			a.Unit = Seconds
+			a.Unit = seconds
 		}
 	}
 }

@@ -38,7 +38,7 @@ var brokerTypes = []EntityType{
 				Description: "maximum size of the stored messages in the template queues and subscriptions that one user has created, in bytes. 0 means no limit"},
 			{Name: "maxDiskPerTenant", Type: Integer, Default: int64(0), Create: true, Update: true, Amount: true,
 				Description: "maximum size of the stored messages in the queues and subscriptions that the users of one tenant have created, in bytes. 0 means no limit"},
-			{Name: "maxDeliveryDelay", Type: Integer, Unit: Milliseconds, Default: int64(10 * 366 * 24 * 3600 * 1000), Create: true, Update: true,
+			{Name: "maxDeliveryDelay", Type: Integer, Unit: milliseconds, Default: int64(10 * 366 * 24 * 3600 * 1000), Create: true, Update: true,
 				Description: "longest time by which a sender may delay a message, in milliseconds. A message that is due later is rejected. The default is about ten years. 0 means no limit"},
 			{Name: "state", Type: String, Head: "state",
 				Description: "state of the broker. running: serving clients; following: another cluster member hosts the queues; full: the disk is nearly full, and senders to durable queues wait until space is freed; failed: the disk has failed, and durable queues are unavailable until the router is restarted, while in-memory queues continue to work"},

@@ -13,13 +13,13 @@ type Unit time.Duration
 
 // The units.
 const (
-	Milliseconds = Unit(time.Millisecond)
-	Seconds      = Unit(time.Second)
+	milliseconds = Unit(time.Millisecond)
+	seconds      = Unit(time.Second)
 )
 
 // String returns the name of the unit in the plural.
 func (u Unit) String() string {
-	if u == Milliseconds {
+	if u == milliseconds {
 		return "milliseconds"
 	}
 	return "seconds"

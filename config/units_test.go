@@ -88,7 +88,7 @@ func TestEverySizeAndDurationIsDeclared(t *testing.T) {
 				continue
 			}
 			says := func(unit string) bool { return strings.Contains(a.Description, "in "+unit) }
-			if (says("bytes") && !a.Amount) || (says("seconds") && a.Unit != Seconds) || (says("milliseconds") && a.Unit != Milliseconds) {
+			if (says("bytes") && !a.Amount) || (says("seconds") && a.Unit != seconds) || (says("milliseconds") && a.Unit != milliseconds) {
 				t.Errorf("%s.%s has Amount %v and Unit %d, but is described as: %s", entityType.Name, a.Name, a.Amount, a.Unit, a.Description)
 			}
 		}

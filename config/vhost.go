@@ -52,7 +52,7 @@ func (v *Vhosts) Host(name string) (host string, ok bool) {
 
 // Add adds the names of a vhost, or none of them when one is taken. The error is a PolicyError.
 func (v *Vhosts) Add(e *Entity) error {
-	host, aliases := e.Str("hostname"), e.Aliases()
+	host, aliases := e.Str("hostname"), e.aliases()
 	if n, ok := v.exact[host]; ok && n.alias {
 		return policyErrorf("Policy is creating vhost '%s' but that name is already an alias for vhost '%s'", host, n.host)
 	}
@@ -75,7 +75,7 @@ func (v *Vhosts) Add(e *Entity) error {
 }
 
 // Remove forgets the names of a vhost that was added.
-func (v *Vhosts) Remove(e *Entity) { v.remove(append([]string{e.Str("hostname")}, e.Aliases()...)) }
+func (v *Vhosts) Remove(e *Entity) { v.remove(append([]string{e.Str("hostname")}, e.aliases()...)) }
 
 func (v *Vhosts) remove(names []string) {
 	for _, name := range names {
@@ -86,8 +86,8 @@ func (v *Vhosts) remove(names []string) {
 	}
 }
 
-// Aliases returns the alternative host names of a vhost.
-func (e *Entity) Aliases() []string { return splitList(e.Attrs["aliases"], ", ") }
+// aliases returns the alternative host names of a vhost.
+func (e *Entity) aliases() []string { return splitList(e.Attrs["aliases"], ", ") }
 
 // A VhostGroup is one user group of a vhost. Unset settings take the schema's defaults.
 type VhostGroup struct {

@@ -42,7 +42,7 @@ func (c *vhostChecker) checkSettings(e *Entity) string {
 		}
 	}
 	seen := map[string]bool{}
-	for _, alias := range e.Aliases() {
+	for _, alias := range e.aliases() {
 		switch {
 		case alias == host:
 			return fmt.Sprintf("Policy vhost '%s' option 'aliases' value '%s' duplicates vhost name", host, alias)

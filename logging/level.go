@@ -75,17 +75,17 @@ func (m mask) has(l Level) bool { return m&(1<<l) != 0 }
 // maskFrom returns the set of l and all higher levels.
 func maskFrom(l Level) mask { return (1<<levels - 1) &^ (1<<l - 1) }
 
-// A LevelError reports an invalid enable value (CFG G3).
-type LevelError struct {
+// A levelError reports an invalid enable value (CFG G3).
+type levelError struct {
 	Value string
 }
 
-func (e *LevelError) Error() string {
+func (e *levelError) Error() string {
 	return fmt.Sprintf("Configuration: '%s' is not a valid log level. Should be one of {none, %s}.",
 		e.Value, strings.Join(levelNames[:], ", "))
 }
 
-// CheckEnable validates an enable value. The error is a *LevelError.
+// CheckEnable validates an enable value. The error is a *levelError.
 func CheckEnable(value string) error {
 	_, _, err := parseEnable(value)
 	return err
@@ -100,7 +100,7 @@ func parseEnable(value string) (m mask, follow bool, err error) {
 		name, above := strings.CutSuffix(strings.ToLower(word), "+")
 		switch {
 		case name == "":
-			return 0, false, &LevelError{value}
+			return 0, false, &levelError{value}
 		case strings.HasPrefix("default", name):
 			follow = true
 			continue
@@ -116,7 +116,7 @@ func parseEnable(value string) (m mask, follow bool, err error) {
 		}
 		switch {
 		case level < 0:
-			return 0, false, &LevelError{value}
+			return 0, false, &levelError{value}
 		case above:
 			m |= maskFrom(Level(level))
 		default:

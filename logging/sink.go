@@ -14,18 +14,18 @@ import (
 	"time"
 )
 
-// An OutputError reports that a log file cannot be opened.
-type OutputError struct {
+// An outputError reports that a log file cannot be opened.
+type outputError struct {
 	Path string
 	Err  error
 }
 
-func (e *OutputError) Error() string {
+func (e *outputError) Error() string {
 	return fmt.Sprintf("Configuration: Failed to open log file '%s'", e.Path)
 }
 
 // Unwrap returns the underlying error.
-func (e *OutputError) Unwrap() error { return e.Err }
+func (e *outputError) Unwrap() error { return e.Err }
 
 // A syslogWriter is the part of *syslog.Writer that is used.
 type syslogWriter interface {
@@ -73,7 +73,7 @@ func openFile(path string) (io.WriteCloser, error) {
 	return os.OpenFile(path, flags, 0o640) // traces include message contents
 }
 
-// CheckOutput checks that an output can be opened, without creating a file. The error is an *OutputError.
+// CheckOutput checks that an output can be opened, without creating a file. The error is an *outputError.
 func CheckOutput(path string) error {
 	var err error
 	info, missing := os.Stat(path)
@@ -96,7 +96,7 @@ func CheckOutput(path string) error {
 		err = syscall.Access(path, mayWrite)
 	}
 	if err != nil {
-		return &OutputError{Path: path, Err: err}
+		return &outputError{Path: path, Err: err}
 	}
 	return nil
 }

@@ -67,7 +67,7 @@ func TestFileAndRequestsAgree(t *testing.T) {
 		for i, body := range bodies {
 			answer := a.Handle(Request{Properties: props("operation=CREATE", fmt.Sprintf("type=%s.router.config.%s", config.Prefix, file[i][0])), Body: body})
 			answers = append(answers, answer.Description)
-			if answer.Status == StatusCreated {
+			if answer.Status == statusCreated {
 				made[file[i][0].(string)]++
 			}
 		}

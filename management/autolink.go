@@ -85,7 +85,7 @@ func createAutoLink(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	wanted, err := AutoLink(e)
+	wanted, err := autoLink(e)
 	if err != nil {
 		return nil, err
 	}
@@ -101,9 +101,9 @@ func createAutoLink(a *Agent, k *entityKind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[linkroute.AutoLink]{[]linkroute.AutoLink{made}, autoLinkColumns}, 0), nil
 }
 
-// AutoLink converts a router.config.autoLink entity, including its name. Phase is -1 if the entity has none. It returns an *Error
+// autoLink converts a router.config.autoLink entity, including its name. Phase is -1 if the entity has none. It returns a *statusError
 // if the phase is invalid for the address.
-func AutoLink(e *config.Entity) (linkroute.AutoLink, error) {
+func autoLink(e *config.Entity) (linkroute.AutoLink, error) {
 	al := linkroute.AutoLink{
 		Name:            e.Str("name"),
 		Address:         e.Str("address"),

@@ -67,8 +67,8 @@ func TestSkippedSectionsAreAppliedWhenTheLastMemberIsUpgraded(t *testing.T) {
 	f.RetrySections("b")
 	expect("after the upgrade", true)
 
-	f.want(t, StatusNoContent, "", nil, "operation=DELETE", "type=queue", "name=prices")
-	f.want(t, StatusNoContent, "", nil, "operation=DELETE", "type=subscription", "name=news::audit")
+	f.want(t, statusNoContent, "", nil, "operation=DELETE", "type=queue", "name=prices")
+	f.want(t, statusNoContent, "", nil, "operation=DELETE", "type=subscription", "name=news::audit")
 	f.RetrySections("b")
 	expect("after a request has deleted them", false)
 }
@@ -163,7 +163,7 @@ func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
 		if err := b.SetAppliedSections(string(earlier)); err != nil {
 			t.Fatal(err)
 		}
-		f.want(t, StatusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
+		f.want(t, statusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
 		startWith(limits.after)
 		if q, _ := b.Queue("news"); q.Definition.Topic.ExpirySeconds != 0 || q.Definition.MaxSize != 7000 {
 			t.Errorf("%s: the topic is %+v", name, q.Definition)
@@ -174,7 +174,7 @@ func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
 func TestRetryAfterAnUpgradeKeepsARaisedExpiry(t *testing.T) {
 	const topic = "topic {\n name: news\n waypoint: no\n subscriptionExpirySeconds: 60\n"
 	f, mixed, base := newMixedFixture(t, topic+"}\n")
-	f.want(t, StatusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
+	f.want(t, statusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
 	if r, err := f.Reload(parseFile(t, base+topic+" ackTimeout: 1000\n}\n")); err != nil || len(r.Failed) != 1 {
 		t.Fatalf("got %+v, %v", r, err)
 	}

@@ -168,10 +168,10 @@ func updateConnection(a *Agent, k *entityKind, req *Request) (any, error) {
 }
 
 // errNotPermitted refuses a requester that lacks a specific permission (MG 9).
-var errNotPermitted = &Error{StatusForbidden, "You are not allowed to perform this operation."}
+var errNotPermitted = &statusError{statusForbidden, "You are not allowed to perform this operation."}
 
 // coreError converts an error from the router to an error reply.
-func coreError(err error) *Error {
+func coreError(err error) *statusError {
 	switch {
 	case errors.Is(err, router.ErrNotFound):
 		return notFound("Not Found")

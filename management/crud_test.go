@@ -406,7 +406,7 @@ func TestPasswordsAreNeverShown(t *testing.T) {
 	if lines := b.logs.find("hush"); lines != nil {
 		t.Errorf("logged %q", lines)
 	}
-	b.want(t, StatusBadRequest, "give the real value", attrs("host", "h", "port", "3", "saslPassword", config.Mask), "operation=CREATE", "type=connector", "name=copy")
+	b.want(t, statusBadRequest, "give the real value", attrs("host", "h", "port", "3", "saslPassword", config.Mask), "operation=CREATE", "type=connector", "name=copy")
 	if r, err := b.Reload(parseFile(t, strings.ReplaceAll(file, "hush", config.Mask))); err != nil || len(r.Done) != 0 {
 		t.Errorf("a file with masks changed %q, %v", r.Done, err)
 	}

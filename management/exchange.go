@@ -52,8 +52,8 @@ func bindingRows(a *Agent, _ viewer) table {
 	return &snapshot[router.Binding]{a.core.Bindings(), bindingColumns}
 }
 
-// Exchange converts a router.config.exchange entity, including its name.
-func Exchange(e *config.Entity) router.Exchange {
+// exchange converts a router.config.exchange entity, including its name.
+func exchange(e *config.Entity) router.Exchange {
 	method, _ := address.ParseMatchMethod(e.Str("matchMethod")) // the schema allows only valid methods
 	return router.Exchange{
 		Name:           e.Str("name"),
@@ -65,8 +65,8 @@ func Exchange(e *config.Entity) router.Exchange {
 	}
 }
 
-// Binding converts a router.config.binding entity, including its name. An empty bindingKey becomes "#", which matches every key.
-func Binding(e *config.Entity) router.Binding {
+// binding converts a router.config.binding entity, including its name. An empty bindingKey becomes "#", which matches every key.
+func binding(e *config.Entity) router.Binding {
 	b := router.Binding{
 		Name:         e.Str("name"),
 		Exchange:     e.Str("exchangeName"),
@@ -116,7 +116,7 @@ func createExchange(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	made, err := a.core.AddExchange(Exchange(e))
+	made, err := a.core.AddExchange(exchange(e))
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
@@ -128,7 +128,7 @@ func createBinding(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	made, err := a.core.AddBinding(Binding(e))
+	made, err := a.core.AddBinding(binding(e))
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}

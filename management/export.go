@@ -41,7 +41,7 @@ func getConfiguration(a *Agent, req *Request) (any, error) {
 	x, _ := a.cursors.resume(req, exportCursors, a.now()).(*export)
 	if x == nil {
 		if a.reloading {
-			return nil, &Error{statusUnavailable, "Router " + a.routerID + " is reloading its configuration: try again"}
+			return nil, &statusError{statusUnavailable, "Router " + a.routerID + " is reloading its configuration: try again"}
 		}
 		a.mu.unwatch()
 		unsaved, _ := req.Properties.Get("unsaved")

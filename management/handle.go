@@ -18,7 +18,7 @@ const (
 	opQuery  = "QUERY"
 )
 
-var successTexts = map[int]string{StatusOK: "OK", StatusCreated: "Created", StatusNoContent: "No Content"}
+var successTexts = map[int]string{statusOK: "OK", statusCreated: "Created", statusNoContent: "No Content"}
 
 func successResponse(status int, body any) Response {
 	return Response{Status: status, Description: successTexts[status], Body: body}
@@ -111,7 +111,7 @@ func (a *Agent) handleCore(k *entityKind, op string, req *Request) Response {
 	body, err := run(a, k, req)
 	if err != nil {
 		e := asError(err)
-		if e.Status != StatusNotFound { // MG 10: plain 404s are not logged
+		if e.Status != statusNotFound { // MG 10: plain 404s are not logged
 			a.errorf("Error performing %s of %s: %s", op, k.LongName, e.Description)
 		}
 		return a.notePartialChange(op, req, err, coreFailure(op, e))
@@ -121,15 +121,15 @@ func (a *Agent) handleCore(k *entityKind, op string, req *Request) Response {
 		if k.hasObjects() && req.text("type") != k.LongName {
 			a.markListedAsConfig(k, body.(amqp.Map))
 		}
-		return successResponse(StatusCreated, body)
+		return successResponse(statusCreated, body)
 	case opDelete:
-		return successResponse(StatusNoContent, amqp.Map{})
+		return successResponse(statusNoContent, amqp.Map{})
 	}
-	return successResponse(StatusOK, body)
+	return successResponse(statusOK, body)
 }
 
 // coreFailure returns an error reply in the format of 1.19's core agent, whose body depends on the operation (MG 2.2).
-func coreFailure(op string, e *Error) Response {
+func coreFailure(op string, e *statusError) Response {
 	resp := Response{Status: e.Status, Description: e.Description}
 	switch op {
 	case opCreate: // null
@@ -165,7 +165,7 @@ func (a *Agent) runStoredOp(op string, req *Request) (status int, body any, err 
 		return 0, nil, badRequest("No 'operation' property")
 	case op == opCreate:
 		body, err := a.create(req)
-		return StatusCreated, body, err
+		return statusCreated, body, err
 	}
 	target, err := a.findTarget(req)
 	if err != nil {
@@ -182,32 +182,32 @@ func (a *Agent) runStoredOp(op string, req *Request) (status int, body any, err 
 		}
 		body, err := run(a, k, &narrowed)
 		if op == opDelete {
-			return StatusNoContent, amqp.Map{}, err
+			return statusNoContent, amqp.Map{}, err
 		}
-		return StatusOK, body, err
+		return statusOK, body, err
 	}
 	if !k.Allows(op) {
 		return 0, nil, notAllowed(k.EntityType, op)
 	}
 	switch op {
 	case opRead:
-		return StatusOK, target.attributes(), nil
+		return statusOK, target.attributes(), nil
 	case opUpdate:
 		body, err := a.update(target, req)
-		return StatusOK, body, err
+		return statusOK, body, err
 	case opDelete:
-		return StatusNoContent, amqp.Map{}, a.delete(target)
+		return statusNoContent, amqp.Map{}, a.delete(target)
 	}
 	run := k.customOps[op]
 	if run == nil {
 		return 0, nil, notSupported("%s is not available in this router", op)
 	}
 	body, err = run(a, req)
-	return StatusOK, body, err
+	return statusOK, body, err
 }
 
 // notAllowed returns the error for an operation that type t does not have. The text lists the type's operations.
-func notAllowed(t *config.EntityType, op string) *Error {
+func notAllowed(t *config.EntityType, op string) *statusError {
 	return notSupported("Operation '%s' not implemented for '%s' [%s]", op, t.LongName, strings.Join(t.Operations, ", "))
 }
 
@@ -311,7 +311,7 @@ func quoteAll(names []string) string {
 
 // A partialChange is the failure of an operation that had already changed some objects. It is audited like a success, with its count.
 type partialChange struct {
-	reply *Error
+	reply *statusError
 	verb  string // what was done, and the key of the count in the reply, such as "moved"
 	count int
 }
@@ -320,11 +320,11 @@ func (p *partialChange) Error() string { return p.reply.Error() }
 func (p *partialChange) Unwrap() error { return p.reply }
 
 // stoppedAfter returns the error of an operation that failed with e after it had changed count objects. With a count of 0 that is e.
-func stoppedAfter(verb string, count int, e *Error) error {
+func stoppedAfter(verb string, count int, e *statusError) error {
 	if count <= 0 {
 		return e
 	}
-	return &partialChange{&Error{e.Status, fmt.Sprintf("Stopped with %d %s: %s", count, verb, e.Description)}, verb, count}
+	return &partialChange{&statusError{e.Status, fmt.Sprintf("Stopped with %d %s: %s", count, verb, e.Description)}, verb, count}
 }
 
 // notePartialChange returns resp, the reply to a request that failed with err. If that was a partial change, it audits the request and

@@ -61,7 +61,7 @@ const maxParked = 1024
 type pendingRequest struct {
 	Request
 	origin  *router.Request
-	refusal *Error // set if it is not executed
+	refusal *statusError // set if it is not executed
 	settle  func(amqp.Raw)
 	memory  *requestMemory
 	hops    *nextHops

@@ -174,8 +174,8 @@ func (a *Agent) createInternal(typeName, name string, body amqp.Map) (identity s
 	properties := amqp.Map{{Key: "name", Value: name}, {Key: "operation", Value: opCreate}, {Key: "type", Value: k.LongName}}
 	var made Response
 	a.withObjects(func() { made = a.handleCore(k, opCreate, &Request{Properties: properties, Body: body, forQueue: true}) })
-	if made.Status != StatusCreated {
-		return "", &Error{made.Status, made.Description}
+	if made.Status != statusCreated {
+		return "", &statusError{made.Status, made.Description}
 	}
 	v, _ := made.Body.(amqp.Map).Get("identity")
 	return scalarText(v), nil
@@ -337,7 +337,7 @@ func (a *Agent) createObject(k *entityKind, s section, n int) (next int, refusal
 		body = append(body, amqp.MapEntry{Key: key, Value: toAMQP(s.Attrs[key])})
 	}
 	made := a.runInternalOp(k, opCreate, amqp.Map{{Key: "name", Value: name}}, body)
-	if made.Status != StatusCreated {
+	if made.Status != statusCreated {
 		if s.Line > 0 { // the reason is already logged, but without the location
 			a.errorf("The %s at %s:%d is skipped", k.ShortName(), s.File, s.Line)
 		}

@@ -23,7 +23,7 @@ type page struct {
 }
 
 // append appends the body of the reply, encoded (MG 4.2). It stops as soon as the reply outgrows the memory that it may take.
-func (p *page) append(b []byte, memory *requestMemory) ([]byte, *Error) {
+func (p *page) append(b []byte, memory *requestMemory) ([]byte, *statusError) {
 	const typicalCell = 6 // bytes
 	budget := replyBudget{memory: memory}
 	if guess := typicalCell * int64(len(p.names)) * int64(1+p.to-p.from); guess < maxReply && budget.growTo(int(guess)) == nil {

@@ -405,7 +405,7 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 func quotaRefusal(err error) error {
 	var limit *amqp.Error
 	if errors.As(err, &limit) && limit.Condition == amqp.ErrCondResourceLimitExceeded {
-		return &Error{StatusForbidden, limit.Description}
+		return &statusError{statusForbidden, limit.Description}
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (a *Agent) queuesFedBy(name, space string) (all []queue.Definition) {
 
 // checkForwardRights refuses a forwardTo unless the requester's connection could move those messages itself (MG 9). Only the router of
 // that connection has its policy, so the check precedes the choice of the router that answers.
-func (a *Agent) checkForwardRights(req *Request) *Error {
+func (a *Agent) checkForwardRights(req *Request) *statusError {
 	return a.checkRightToForward(req, attributeText(req, "forwardTo"))
 }
 
@@ -85,16 +85,16 @@ func payerOf(req *Request) payer {
 	return payer{tenantSpace(req), req.requester.QuotaUser}
 }
 
-func (a *Agent) checkRightToForward(req *Request, to string) *Error {
+func (a *Agent) checkRightToForward(req *Request, to string) *statusError {
 	if to == "" {
 		return nil
 	}
 	if req.envelope != nil && !req.envelope.checked {
-		return &Error{StatusForbidden, "Your router has not checked your right to forward: state forwardTo in the request"}
+		return &statusError{statusForbidden, "Your router has not checked your right to forward: state forwardTo in the request"}
 	}
 	rights := a.core.RightsOf(req.From.Connection)
 	if req.requester.Forwarded && req.requester.Restricted && (req.envelope == nil || rights == nil) {
-		return &Error{StatusForbidden, "This router cannot check forwardTo against your sources and targets: make the request without naming a router"}
+		return &statusError{statusForbidden, "This router cannot check forwardTo against your sources and targets: make the request without naming a router"}
 	}
 	if rights == nil {
 		return nil
@@ -106,12 +106,12 @@ func (a *Agent) checkRightToForward(req *Request, to string) *Error {
 		}
 	}
 	if target, ok := strings.CutPrefix(address.Plain(to), space); !ok || !rights.Targets.Has(target, user) {
-		return &Error{StatusForbidden, fmt.Sprintf("The forwardTo '%s' is not among your targets", to)}
+		return &statusError{statusForbidden, fmt.Sprintf("The forwardTo '%s' is not among your targets", to)}
 	}
 	name, isSubscription := a.forwardSourceOf(req)
 	source, ok := strings.CutPrefix(address.Plain(name), space)
 	if !ok || !rights.Sources.Has(source, user) || (isSubscription && !opensSubscription(rights.Sources, source, user)) {
-		return &Error{StatusForbidden, fmt.Sprintf("To forward its messages, you need '%s' among your sources", name)}
+		return &statusError{statusForbidden, fmt.Sprintf("To forward its messages, you need '%s' among your sources", name)}
 	}
 	return nil
 }

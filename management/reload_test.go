@@ -64,7 +64,7 @@ func parseFile(t *testing.T, text string) *config.Config {
 func TestReloadAppliesTheDifference(t *testing.T) {
 	b := newFixture(t, reloadConf)
 	b.LoadObjects()
-	b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=by request")
+	b.want(t, statusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=by request")
 	b.server.calls = nil
 
 	changed := strings.NewReplacer(
@@ -146,7 +146,7 @@ func TestReloadIsAllOrNothing(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			b := newFixture(t, reloadConf)
-			b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=mine")
+			b.want(t, statusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=mine")
 			b.server.calls = nil
 			file := parseFile(t, strings.Replace(reloadConf, "enable: info+", "enable: debug+", 1))
 			tt.fault(file)
@@ -201,11 +201,11 @@ func TestReloadOfEqualSections(t *testing.T) {
 func TestReloadTakesOverRequestedEntities(t *testing.T) {
 	b := newFixture(t, standaloneConf)
 	b.LoadObjects()
-	b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=equal")
-	b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "8"), "operation=CREATE", "type=listener", "name=other")
-	b.want(t, StatusCreated, "Created", attrs("prefix", "a"), "operation=CREATE", "type=router.config.address", "name=first")
-	b.want(t, StatusCreated, "Created", attrs("prefix", "b"), "operation=CREATE", "type=router.config.address", "name=second")
-	b.want(t, StatusCreated, "Created", attrs("prefix", "c"), "operation=CREATE", "type=router.config.address", "name=third")
+	b.want(t, statusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=equal")
+	b.want(t, statusCreated, "Created", attrs("host", "h", "port", "8"), "operation=CREATE", "type=listener", "name=other")
+	b.want(t, statusCreated, "Created", attrs("prefix", "a"), "operation=CREATE", "type=router.config.address", "name=first")
+	b.want(t, statusCreated, "Created", attrs("prefix", "b"), "operation=CREATE", "type=router.config.address", "name=second")
+	b.want(t, statusCreated, "Created", attrs("prefix", "c"), "operation=CREATE", "type=router.config.address", "name=third")
 	b.server.calls = nil
 
 	const file = standaloneConf + "listener {\n name: equal\n host: h\n port: 9\n}\n" +
@@ -285,12 +285,12 @@ func TestManySectionsAreNotListedForEach(t *testing.T) {
 		{"requests", func() {
 			for i := range n {
 				name := fmt.Sprint("name=by request ", i)
-				b.want(t, StatusCreated, "", attrs("prefix", fmt.Sprint("r", i)), "operation=CREATE", "type="+longAddressConfig, name)
-				b.want(t, StatusOK, "", nil, "operation=READ", "type="+longAddressConfig, name)
-				b.want(t, StatusOK, "", nil, "operation=READ", name)
-				b.want(t, StatusNoContent, "", nil, "operation=DELETE", "type="+longAddressConfig, name)
-				b.want(t, StatusNotFound, "", nil, "operation=READ", name)
-				b.want(t, StatusNotFound, "", nil, "operation=READ", "type="+longLink, fmt.Sprint("identity=", i))
+				b.want(t, statusCreated, "", attrs("prefix", fmt.Sprint("r", i)), "operation=CREATE", "type="+longAddressConfig, name)
+				b.want(t, statusOK, "", nil, "operation=READ", "type="+longAddressConfig, name)
+				b.want(t, statusOK, "", nil, "operation=READ", name)
+				b.want(t, statusNoContent, "", nil, "operation=DELETE", "type="+longAddressConfig, name)
+				b.want(t, statusNotFound, "", nil, "operation=READ", name)
+				b.want(t, statusNotFound, "", nil, "operation=READ", "type="+longLink, fmt.Sprint("identity=", i))
 			}
 		}},
 	} {

@@ -25,12 +25,12 @@ var addressAttributes = []string{"prefix", "pattern", "address", "addr", "topic"
 var selectingAttributes = []string{"name", "identity", "to", "topic"}
 
 // checkNameSizes refuses a client's request that would add a name or pattern past the limits, or that selects one which nothing can have.
-func checkNameSizes(req *Request) *Error {
+func checkNameSizes(req *Request) *statusError {
 	op := strings.ToUpper(req.text("operation"))
 	namesQueue := op == opCreate && slices.ContainsFunc([]string{req.text("type"), req.text("entityType"), attributeText(req, "type")}, func(kind string) bool {
 		return sections.IsListed(shortTypeName(kind))
 	})
-	check := func(attribute string, value any) *Error {
+	check := func(attribute string, value any) *statusError {
 		text := scalarText(value)
 		adds := (op == opCreate || op == opUpdate) && slices.Contains(addressAttributes, attribute)
 		if namesQueue && attribute == "name" {
@@ -63,8 +63,8 @@ func attributeText(req *Request, attribute string) (text string) {
 	return text
 }
 
-func checkTenantTexts(req *Request) *Error {
-	check := func(name string, value any) *Error {
+func checkTenantTexts(req *Request) *statusError {
+	check := func(name string, value any) *statusError {
 		if size := len(scalarText(value)); size > maxTenantText {
 			return badRequest("The %.100s has %d bytes, and a tenant's limit is %d", name, size, maxTenantText)
 		}
@@ -75,10 +75,10 @@ func checkTenantTexts(req *Request) *Error {
 
 // checkTenantRoom refuses a request after which a tenant would have too many entities of a type, or too costly patterns. own selects its
 // rows, to which the request adds some.
-func (a *Agent) checkTenantRoom(k *entityKind, req *Request, own func(table) table, added int) *Error {
+func (a *Agent) checkTenantRoom(k *entityKind, req *Request, own func(table) table, added int) *statusError {
 	rows := k.rows(a, viewer{Asker: req.From, space: tenantSpace(req)})
 	if rows.Len()+added > maxTenantEntities && own(rows).Len()+added > maxTenantEntities {
-		return &Error{StatusForbidden, fmt.Sprintf("A tenant may have at most %d entities of type %s", maxTenantEntities, k.Name)}
+		return &statusError{statusForbidden, fmt.Sprintf("A tenant may have at most %d entities of type %s", maxTenantEntities, k.Name)}
 	}
 	cost := address.Pattern(attributeText(req, "prefix") + attributeText(req, "pattern")).Cost()
 	if cost == 0 || k.Name != "router.config.address" {
@@ -89,7 +89,7 @@ func (a *Agent) checkTenantRoom(k *entityKind, req *Request, own func(table) tab
 		cost += address.Pattern(scalarText(rows.Value(i, "prefix")) + scalarText(rows.Value(i, "pattern"))).Cost()
 	}
 	if cost > address.MaxCost {
-		return &Error{StatusForbidden, fmt.Sprint("For a tenant, ", address.ErrTooCostly)}
+		return &statusError{statusForbidden, fmt.Sprint("For a tenant, ", address.ErrTooCostly)}
 	}
 	return nil
 }

@@ -86,7 +86,7 @@ const replyStep = 64 << 10
 const askForLess = "ask for fewer rows with count and offset, or for fewer attributeNames"
 
 // growTo extends the reservation to cover a reply of size bytes. It fails if size exceeds maxReply or memory is short.
-func (b *replyBudget) growTo(size int) *Error {
+func (b *replyBudget) growTo(size int) *statusError {
 	switch {
 	case size <= b.covered:
 		return nil

@@ -36,12 +36,12 @@ func (a *Agent) requesterOf(connection uint64) *access.Requester {
 }
 
 var (
-	errNoManagement = &Error{StatusForbidden, "Management is not permitted: managementScope of your group is none"}
-	errReadOnly     = &Error{StatusForbidden, "Your access is read-only, without browsing or backups: allowManagementChanges of your group is no"}
+	errNoManagement = &statusError{statusForbidden, "Management is not permitted: managementScope of your group is none"}
+	errReadOnly     = &statusError{statusForbidden, "Your access is read-only, without browsing or backups: allowManagementChanges of your group is no"}
 )
 
 // authorize returns why the requester may not use an operation at all, or nil (MG 9).
-func authorize(who *access.Requester, op string) *Error {
+func authorize(who *access.Requester, op string) *statusError {
 	switch {
 	case who.Scope == access.None:
 		return errNoManagement
@@ -52,7 +52,7 @@ func authorize(who *access.Requester, op string) *Error {
 }
 
 // refuse logs an unauthorized request with its sender, and returns the error reply.
-func (a *Agent) refuse(op string, req *Request, e *Error) Response {
+func (a *Agent) refuse(op string, req *Request, e *statusError) Response {
 	a.infof("Refused %s for %s: %s", describeRequest(op, req), describeRequester(req), e.Description)
 	return e.response()
 }

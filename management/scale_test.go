@@ -22,7 +22,7 @@ func subscriptionTo(topic string, i int) queue.Definition {
 // withBroker returns a fixture whose broker b has the definitions.
 func withBroker(t *testing.T, definitions ...queue.Definition) *fixture {
 	b := newFixture(t, standaloneConf)
-	b.want(t, StatusCreated, "", attrs(), "operation=CREATE", "type=broker", "name=b")
+	b.want(t, statusCreated, "", attrs(), "operation=CREATE", "type=broker", "name=b")
 	t.Cleanup(func() { b.server.Broker("b").Close() })
 	if err := b.server.Broker("b").Declare(definitions...); err != nil {
 		t.Fatal(err)
@@ -91,9 +91,9 @@ func TestPagesOfQueuesHaveTheQueuesOfTheFirst(t *testing.T) {
 	}
 	b := withBroker(t, all...)
 	got := b.column(t, nil, "name", "entityType=queue", "count=10")
-	b.want(t, StatusNoContent, "", nil, "operation=DELETE", "type=queue", "name=q000")
-	b.want(t, StatusNoContent, "", nil, "operation=DELETE", "type=queue", "name=q150")
-	b.want(t, StatusCreated, "", attrs("waypoint", false), "operation=CREATE", "type=queue", "name=q100a")
+	b.want(t, statusNoContent, "", nil, "operation=DELETE", "type=queue", "name=q000")
+	b.want(t, statusNoContent, "", nil, "operation=DELETE", "type=queue", "name=q150")
+	b.want(t, statusCreated, "", attrs("waypoint", false), "operation=CREATE", "type=queue", "name=q100a")
 	if got = append(got, b.column(t, nil, "name", "entityType=queue", "offset=10")...); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -106,10 +106,10 @@ func TestTenantListsItsEntitiesInEverySpelling(t *testing.T) {
 		t.Errorf("queues: got %v, want %v", got, want)
 	}
 	for _, prefix := range []string{"acme/z", "other/x", "acme/gone", "acme/y"} {
-		b.want(t, StatusCreated, "", attrs("prefix", prefix), "operation=CREATE", "type=router.config.address", "name="+prefix)
+		b.want(t, statusCreated, "", attrs("prefix", prefix), "operation=CREATE", "type=router.config.address", "name="+prefix)
 		b.column(t, acme, "name", "entityType=router.config.address")
 	}
-	b.want(t, StatusNoContent, "", nil, "operation=DELETE", "type=router.config.address", "name=acme/gone")
+	b.want(t, statusNoContent, "", nil, "operation=DELETE", "type=router.config.address", "name=acme/gone")
 	if got, want := b.column(t, acme, "name", "entityType=router.config.address"), []string{"acme/z", "acme/y"}; !slices.Equal(got, want) {
 		t.Errorf("address configurations: got %v, want %v", got, want)
 	}

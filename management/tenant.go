@@ -28,7 +28,7 @@ type tenantRule struct {
 type ownership func(a *Agent, p *access.Permissions, rows table) func(row int) bool
 
 // A tenantCheck returns why a request's arguments reach beyond the tenant's space, or nil.
-type tenantCheck func(k *entityKind, req *Request) *Error
+type tenantCheck func(k *entityKind, req *Request) *statusError
 
 var tenantRules = map[string]tenantRule{
 	"router":         {owned: everyRow}, // reduced to publicRouterAttributes
@@ -64,7 +64,7 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return a.handleStored(op, req)
 	}
 	if op == "GET-MGMT-NODES" { // tools ask before anything else
-		return successResponse(StatusOK, amqp.List{})
+		return successResponse(statusOK, amqp.List{})
 	}
 	if op == opGetRouters && k != nil {
 		return a.handleCore(k, op, req)
@@ -109,18 +109,18 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	case !ok: // another tenant's entity looks like one that does not exist
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
-		return successResponse(StatusOK, columnMap(k, rows, row))
+		return successResponse(statusOK, columnMap(k, rows, row))
 	case (op == opDelete || op == opUpdate) && sections.IsListed(k.Name) && a.touchesFileSubscription(op, rows.Value(row, "name")):
-		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
+		return a.refuse(op, req, &statusError{statusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
 	case k.Name == "queue" && a.endsFileForwarding(op, req, rows, row):
-		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change the forwardTo of the configuration file, or delete its queue"})
+		return a.refuse(op, req, &statusError{statusForbidden, "Only the router's operator may change the forwardTo of the configuration file, or delete its queue"})
 	case op == opUpdate && sections.IsQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && setsWaypoint(req):
 		// Every router would then keep the name, as after a CREATE.
 		if e := a.checkTenantRoom(k, req, own, 0); e != nil {
 			return a.refuse(op, req, e)
 		}
 	case op == opDelete && sections.IsQueueOrTopic(k.Name) && a.hasOperatorSettings(rows, row): // recreating it would drop them
-		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a " + k.Name + " that has one of these settings: " +
+		return a.refuse(op, req, &statusError{statusForbidden, "Only the router's operator may delete a " + k.Name + " that has one of these settings: " +
 			strings.Join(sharedQueueSettings, ", ")})
 	}
 	return hideConsumerInReply(a.handleCore(k, op, req), tenantSpace(req))
@@ -135,8 +135,8 @@ func tenantSpace(req *Request) string {
 }
 
 // forbiddenToTenant returns the Forbidden error which says that what is outside the requester's address space.
-func forbiddenToTenant(req *Request, what string) *Error {
-	return &Error{StatusForbidden, fmt.Sprintf("%s is outside your address space %s (managementScope is tenant)", what, req.requester.Space)}
+func forbiddenToTenant(req *Request, what string) *statusError {
+	return &statusError{statusForbidden, fmt.Sprintf("%s is outside your address space %s (managementScope is tenant)", what, req.requester.Space)}
 }
 
 // tenantRows returns the part of a table that a tenant may see.
@@ -212,7 +212,7 @@ func ownAddresses(_ *Agent, p *access.Permissions, rows table) func(int) bool {
 
 // checkOwnAddress returns a Forbidden error unless value, an address, prefix or pattern, lies in the tenant's space. An absent or
 // empty value passes. name labels the value in the error.
-func checkOwnAddress(req *Request, name string, value any) *Error {
+func checkOwnAddress(req *Request, name string, value any) *statusError {
 	text := scalarText(value)
 	if value == nil || value == "" || (req.requester.Owns(text) && req.requester.Owns(address.Plain(text))) {
 		return nil
@@ -222,7 +222,7 @@ func checkOwnAddress(req *Request, name string, value any) *Error {
 
 // checkBody calls check for every entry of the request's body, including repeated ones, and returns the first error. A body that is
 // not a map passes.
-func checkBody(req *Request, check func(name string, value any) *Error) *Error {
+func checkBody(req *Request, check func(name string, value any) *statusError) *statusError {
 	body, _ := req.Body.(amqp.Map)
 	for _, entry := range body {
 		name, _ := keyText(entry.Key)
@@ -235,8 +235,8 @@ func checkBody(req *Request, check func(name string, value any) *Error) *Error {
 
 // checkOwnAttributes returns a check that the given attributes of the body lie in the tenant's space.
 func checkOwnAttributes(attributes ...string) tenantCheck {
-	return func(_ *entityKind, req *Request) *Error {
-		return checkBody(req, func(name string, value any) *Error {
+	return func(_ *entityKind, req *Request) *statusError {
+		return checkBody(req, func(name string, value any) *statusError {
 			if !slices.Contains(attributes, name) {
 				return nil
 			}
@@ -247,8 +247,8 @@ func checkOwnAttributes(attributes ...string) tenantCheck {
 
 // checkTenantAddressConfig also refuses the name that the waypoint of another tenant's queue needs,
 // and a priority above the limit of the requester's group.
-func checkTenantAddressConfig(k *entityKind, req *Request) *Error {
-	checkName := func(attribute string, value any) *Error {
+func checkTenantAddressConfig(k *entityKind, req *Request) *statusError {
+	checkName := func(attribute string, value any) *statusError {
 		if queue, ok := strings.CutPrefix(scalarText(value), waypointPrefix); ok && attribute == "name" {
 			return checkOwnAddress(req, "queue", queue)
 		}
@@ -258,22 +258,22 @@ func checkTenantAddressConfig(k *entityKind, req *Request) *Error {
 }
 
 // checkTenantPriority refuses a priority that is not a whole number within the requester's limit.
-func checkTenantPriority(req *Request) *Error {
+func checkTenantPriority(req *Request) *statusError {
 	limit := int(req.requester.MaxPriority)
-	return checkBody(req, func(name string, value any) *Error {
+	return checkBody(req, func(name string, value any) *statusError {
 		if name != "priority" || value == nil || limit == 0 {
 			return nil
 		}
 		if n, err := strconv.Atoi(scalarText(value)); err != nil || n > limit {
-			return &Error{StatusForbidden, fmt.Sprintf("The priority may be at most %d (maxPriority of your group)", limit)}
+			return &statusError{statusForbidden, fmt.Sprintf("The priority may be at most %d (maxPriority of your group)", limit)}
 		}
 		return nil
 	})
 }
 
 // checkTenantConnection lets a tenant close its connections, but not write their frames to the router's log.
-func checkTenantConnection(_ *entityKind, req *Request) *Error {
-	return checkBody(req, func(name string, _ any) *Error {
+func checkTenantConnection(_ *entityKind, req *Request) *statusError {
+	return checkBody(req, func(name string, _ any) *statusError {
 		if name == "enableProtocolTrace" {
 			return forbiddenToTenant(req, "The protocol trace")
 		}
@@ -314,18 +314,18 @@ func (a *Agent) endsFileForwarding(op string, req *Request, rows table, row int)
 
 // checkTenantQueue is the tenantCheck for creating or updating a queue or topic. It refuses unknown attributes,
 // sharedQueueSettings, and a name or address outside the tenant's space.
-func checkTenantQueue(k *entityKind, req *Request) *Error {
+func checkTenantQueue(k *entityKind, req *Request) *statusError {
 	if strings.EqualFold(req.text("operation"), opCreate) {
 		if e := checkOwnAddress(req, "name", req.text("name")); e != nil {
 			return e
 		}
 	}
-	return checkBody(req, func(name string, value any) *Error {
+	return checkBody(req, func(name string, value any) *statusError {
 		switch {
 		case !slices.ContainsFunc(k.Attributes, func(a config.Attribute) bool { return a.Name == name }) && name != "name" && name != "type" && name != "identity":
 			return badRequest("A %s has no attribute '%s'", k.Name, name) // it might be another spelling of one below
 		case slices.Contains(sharedQueueSettings, name):
-			return &Error{StatusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
+			return &statusError{statusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
 		case name == "name", name == "deadLetterAddress", name == "expiryAddress", name == "forwardTo":
 			return checkOwnAddress(req, name, value)
 		}
@@ -335,7 +335,7 @@ func checkTenantQueue(k *entityKind, req *Request) *Error {
 
 // checkTenantMove is the tenantCheck for MOVE: the arguments must be valid, and the destination queue must be in the tenant's
 // space.
-func checkTenantMove(k *entityKind, req *Request) *Error {
+func checkTenantMove(k *entityKind, req *Request) *statusError {
 	args, err := parseArguments(k, "MOVE", req)
 	if err != nil {
 		return asError(err)

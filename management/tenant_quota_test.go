@@ -9,10 +9,10 @@ import (
 
 func TestTenantsQueuesCountAgainstItsQuota(t *testing.T) {
 	b := newFixture(t, standaloneConf)
-	b.want(t, StatusCreated, "", attrs("maxQueues", 100), "operation=CREATE", "type=broker", "name=b")
+	b.want(t, statusCreated, "", attrs("maxQueues", 100), "operation=CREATE", "type=broker", "name=b")
 	t.Cleanup(func() { b.server.Broker("b").Close() })
-	b.want(t, StatusCreated, "", attrs("maxCount", 1, "waypoint", false), "operation=CREATE", "type=queue", "name=acme/declared")
-	b.want(t, StatusOK, "", attrs("maxQueuesPerTenant", 2), "operation=UPDATE", "type=broker", "name=b")
+	b.want(t, statusCreated, "", attrs("maxCount", 1, "waypoint", false), "operation=CREATE", "type=queue", "name=acme/declared")
+	b.want(t, statusOK, "", attrs("maxQueuesPerTenant", 2), "operation=UPDATE", "type=broker", "name=b")
 	tenant := &access.Requester{Permissions: access.Permissions{Scope: access.Tenant, Space: "acme/", Change: true}}
 	for _, step := range []struct {
 		operation, kind, name, refusal string
@@ -22,11 +22,11 @@ func TestTenantsQueuesCountAgainstItsQuota(t *testing.T) {
 		{"CREATE", "queue", "acme/more", "maxQueuesPerTenant"}, {"CREATE", "topic", "acme/more", "maxQueuesPerTenant"},
 	} {
 		resp := b.Handle(Request{Properties: props("operation="+step.operation, "type="+step.kind, "name="+step.name), Body: attrs("maxCount", 7, "waypoint", false), requester: tenant})
-		if refused := step.refusal != ""; refused != (resp.Status >= 300) || refused != (resp.Status == StatusForbidden) || !strings.Contains(resp.Description, step.refusal) {
+		if refused := step.refusal != ""; refused != (resp.Status >= 300) || refused != (resp.Status == statusForbidden) || !strings.Contains(resp.Description, step.refusal) {
 			t.Fatalf("%+v: %d %s", step, resp.Status, resp.Description)
 		}
 	}
-	b.want(t, StatusCreated, "", attrs("maxCount", 7, "waypoint", false), "operation=CREATE", "type=queue", "name=acme/operator")
+	b.want(t, statusCreated, "", attrs("maxCount", 7, "waypoint", false), "operation=CREATE", "type=queue", "name=acme/operator")
 	_, rows := b.rows(t, "queue")
 	for _, row := range rows {
 		if charged := row["chargedTo"] == `the queues of "acme/"`; charged != (row["name"] == "acme/q") {
@@ -50,7 +50,7 @@ func TestTenantsTextsAreLimited(t *testing.T) {
 		{Properties: props("operation=CREATE", "type=router.config.address", "name=a"), Body: attrs("prefix", long)},
 	} {
 		req.requester = tenant
-		if resp := b.Handle(req); resp.Status != StatusBadRequest || !strings.Contains(resp.Description, "limit is 4096") {
+		if resp := b.Handle(req); resp.Status != statusBadRequest || !strings.Contains(resp.Description, "limit is 4096") {
 			t.Errorf("%.100v: %d %.200s", req.Properties, resp.Status, resp.Description)
 		}
 	}

@@ -59,7 +59,7 @@ func (b *fixture) perform(t *testing.T, requests string) (warning string) {
 func (b *fixture) exported(t *testing.T, unsaved bool) (all []any, pages int) {
 	t.Helper()
 	for total := int64(1); int64(len(all)) < total; pages++ {
-		resp := b.want(t, StatusOK, "", nil, "operation=GET-CONFIGURATION", fmt.Sprint("unsaved=", unsaved), fmt.Sprint("offset=", len(all)))
+		resp := b.want(t, statusOK, "", nil, "operation=GET-CONFIGURATION", fmt.Sprint("unsaved=", unsaved), fmt.Sprint("offset=", len(all)))
 		page := fromAMQP(resp.Body).(map[string]any)
 		all, total = append(all, page["sections"].([]any)...), page["total"].(int64)
 	}
@@ -192,7 +192,7 @@ func TestPagesOfAnExportComeFromOneSnapshot(t *testing.T) {
 	const count = 5000
 	b := startedFixture(t, standaloneConf)
 	create := func(i int) {
-		b.want(t, StatusCreated, "", attrs("prefix", fmt.Sprint("a", i)), "operation=CREATE", "type=router.config.address")
+		b.want(t, statusCreated, "", attrs("prefix", fmt.Sprint("a", i)), "operation=CREATE", "type=router.config.address")
 	}
 	for i := range count {
 		create(i)
@@ -230,7 +230,7 @@ func TestTenantCannotExportAndLearnsNothingOfTheFile(t *testing.T) {
 	asTenant := func(body any, pairs ...string) Response {
 		return b.Handle(Request{ReplyTo: "reply", Properties: props(pairs...), Body: body, requester: acme})
 	}
-	if resp := asTenant(nil, "operation=GET-CONFIGURATION"); resp.Status != StatusForbidden {
+	if resp := asTenant(nil, "operation=GET-CONFIGURATION"); resp.Status != statusForbidden {
 		t.Errorf("a tenant's export: %+v", resp)
 	}
 	if reply := asMap(t, asTenant(attrs("deadLetterAddress", "acme/d"), "operation=CREATE", "type=queue", "name=acme/q")); reply["warning"] != nil {

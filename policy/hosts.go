@@ -25,12 +25,12 @@ func (h *hostSet) contains(a netip.Addr) bool {
 	return found || (i > 0 && a.BitLen() == h.ranges[i-1].high.BitLen() && a.Compare(h.ranges[i-1].high) <= 0)
 }
 
-// A Lookup resolves a host name.
-type Lookup func(ctx context.Context, name string) ([]netip.Addr, error)
+// A lookup resolves a host name.
+type lookup func(ctx context.Context, name string) ([]netip.Addr, error)
 
 // parseHosts parses the items of remoteHosts: "*", an IP address, an address range, a network, or a host name. A name is resolved
 // once, now.
-func parseHosts(ctx context.Context, lookup Lookup, items []string) (*hostSet, error) {
+func parseHosts(ctx context.Context, lookup lookup, items []string) (*hostSet, error) {
 	h := &hostSet{}
 	for _, item := range items {
 		if item == "*" {

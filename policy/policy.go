@@ -21,7 +21,7 @@ import (
 // A Policy admits or refuses the connections of one router. Its methods may be called from any goroutine.
 type Policy struct {
 	log    router.Logger
-	lookup Lookup
+	lookup lookup
 
 	denials router.Denials // totals over all vhosts
 

@@ -52,7 +52,7 @@ type group struct {
 
 // compile builds the rules of a vhost that has passed config.CheckVhost. It fails only on an item of remoteHosts that cannot be
 // parsed or resolved.
-func compile(ctx context.Context, lookup Lookup, e *config.Entity, maxMessageSize int64) (*rules, error) {
+func compile(ctx context.Context, lookup lookup, e *config.Entity, maxMessageSize int64) (*rules, error) {
 	r := &rules{entity: e, maxConnections: e.Int("maxConnections"), byUser: map[string]*group{}, byClaim: map[claim]*group{}}
 	if e.Has("maxMessageSize") {
 		maxMessageSize = e.Int("maxMessageSize")

@@ -93,7 +93,7 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 			err = ErrDuplicate
 			return
 		}
-		cfg.ID = co.NextIdentity()
+		cfg.ID = co.nextIdentity()
 		kept.ID = cfg.ID
 		co.configs.Add(kept.ID, kept.Name, &kept)
 		co.configChanged(&kept, 1)

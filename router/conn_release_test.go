@@ -46,7 +46,7 @@ func TestNeighbourOfAnUnsupportedReleaseIsRefused(t *testing.T) {
 				})
 				g.run()
 				why, want := p.c.Disallowed(), peer.refused && role != RoleNormal
-				if (why != nil) != want || p.c.HasOpened() == want || (want && !strings.HasSuffix(why.Told.Description, release.UpgradeStep)) {
+				if (why != nil) != want || p.c.hasOpened() == want || (want && !strings.HasSuffix(why.Told.Description, release.UpgradeStep)) {
 					t.Errorf("%s, role %v, incoming %v: the refusal is %v, want one with the upgrade step: %v", peer.name, role, incoming, why, want)
 				}
 			}

@@ -69,14 +69,14 @@ func TestOutgoing(t *testing.T) {
 	if open, ok := p.(*amqp.Open); err != nil || !ok || open.Hostname != amqp.Some("broker") {
 		t.Errorf("first frame %+v, %v", p, err)
 	}
-	if c.HasOpened() {
+	if c.hasOpened() {
 		t.Error("the connection counts as open before the peer's open has arrived")
 	}
 	c.Begin()
 	c.Input(amqp.AppendFrame(nil, 0, 0, &amqp.Open{ContainerID: "b"}))
 	c.End()
-	if !c.HasOpened() || !strings.HasPrefix(opened, "b Connection Opened: dir=out ") {
-		t.Errorf("opened %v: %q", c.HasOpened(), opened)
+	if !c.hasOpened() || !strings.HasPrefix(opened, "b Connection Opened: dir=out ") {
+		t.Errorf("opened %v: %q", c.hasOpened(), opened)
 	}
 	if out, _ := w.take(); len(out) != 0 {
 		t.Errorf("wrote %x", out)

@@ -18,8 +18,8 @@ type Core struct{ core *core }
 // the router is closed, f does not run.
 func (r *Router) InCore(f func(*Core)) { r.callCore(func(co *core) { f(&Core{co}) }) }
 
-// NextIdentity returns the next value of the counter that links and configured entities share.
-func (k *Core) NextIdentity() uint64 { return k.core.NextIdentity() }
+// nextIdentity returns the next value of the counter that links and configured entities share.
+func (k *Core) NextIdentity() uint64 { return k.core.nextIdentity() }
 
 // Logf writes to the log of the ROUTER_CORE module.
 func (k *Core) Logf(level Level, format string, args ...any) {

@@ -32,7 +32,7 @@ func (c *Conn) compression() string {
 	switch {
 	case c.remote.Load().compresses:
 		return "deflate"
-	case c.opts.Compress && c.HasOpened():
+	case c.opts.Compress && c.hasOpened():
 		return "unsupported"
 	}
 	return "none"
@@ -67,7 +67,7 @@ func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 	if c.reader.inflater != nil {
 		return c.inputBlocks(buf)
 	}
-	if c.HasOpened() && !c.remote.Load().compresses {
+	if c.hasOpened() && !c.remote.Load().compresses {
 		return c.inputFrames(buf)
 	}
 	plain := deflate.PlainPrefix(buf)

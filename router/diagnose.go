@@ -23,13 +23,13 @@ import (
 
 // Codes of [Blocked].
 const (
-	BlockedNoConsumer = "no-consumer" // the address has no consumer at any router
-	BlockedPathLost   = "path-lost"   // the consumer is at a router that is unreachable
-	BlockedNoCredit   = "no-credit"   // the receiver gives no credit
-	BlockedDraining   = "draining"    // the receiver has drained its link and given no credit since
-	BlockedNotReading = "not-reading" // the receiver has given credit but does not read its connection, or keeps its session window closed
-	BlockedUnsettled  = "unsettled"   // the receiver does not settle its messages
-	BlockedMemory     = "memory"      // buffered messages have nearly used up messageMemory
+	codeNoConsumer    = "no-consumer" // the address has no consumer at any router
+	codePathLost      = "path-lost"   // the consumer is at a router that is unreachable
+	codeNoCredit      = "no-credit"   // the receiver gives no credit
+	codeDraining      = "draining"    // the receiver has drained its link and given no credit since
+	codeNotReading    = "not-reading" // the receiver has given credit but does not read its connection, or keeps its session window closed
+	codeUnsettled     = "unsettled"   // the receiver does not settle its messages
+	codeMemory        = "memory"      // buffered messages have nearly used up messageMemory
 	BlockedRefused    = "refused"     // a link to the address was refused recently
 	BlockedBrokerDown = "broker-down" // the address's broker is not connected; reported through Options.Outages
 
@@ -203,17 +203,17 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	awaitsCredit := credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime
 	switch {
 	case poor && awaitsCredit && in.toQueues && in.standing() != budget.WithinQuota:
-		return &Blocked{Code: BlockedMemory, Text: "Closed senders of this user have left more messages for full queues than its quota allows (maxMemoryPerUser)"}
+		return &Blocked{Code: codeMemory, Text: "Closed senders of this user have left more messages for full queues than its quota allows (maxMemoryPerUser)"}
 	case unavailable:
 		return q.queueUnavailable(a)
 	case toExternal && awaitsCredit && !stuck:
-		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
+		return &Blocked{Code: codeNoCredit, Router: host, Text: fmt.Sprintf(
 			"The external broker of %s has given its sender no credit for %s", a.key.Text(), problem.LongAge(q.since(zeroAt)))}
 	case usesQueue && !toExternal && awaitsCredit:
-		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
+		return &Blocked{Code: codeNoCredit, Router: host, Text: fmt.Sprintf(
 			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), problem.LongAge(q.since(zeroAt)))}
 	case usesQueue && stuck:
-		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf(
+		return &Blocked{Code: codeUnsettled, Router: host, Text: fmt.Sprintf(
 			"%s sent to the %s %s and not accepted yet", countMessages(unsettled, "was", "were"), q.noun(a), a.key.Text())}
 	case usesQueue:
 		return nil
@@ -232,14 +232,14 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		if b, _ := q.diagnoseReceiver(in.pair.out); b != nil || credit > 0 {
 			return b
 		}
-		return blockedByPeer(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.since(zeroAt)))
+		return blockedByPeer(in.pair.out, codeNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.since(zeroAt)))
 	case poor:
-		return &Blocked{Code: BlockedMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
+		return &Blocked{Code: codeMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
 		if b := q.pausedByOutage(in); b != nil && awaitsCredit {
 			return b
 		}
-		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent on an anonymous link and not settled", countMessages(unsettled, "was", "were"))}
+		return &Blocked{Code: codeUnsettled, Text: fmt.Sprintf("%s sent on an anonymous link and not settled", countMessages(unsettled, "was", "were"))}
 	}
 	if b := q.diagnoseConsumers(a); b != nil {
 		return b
@@ -272,7 +272,7 @@ func (q *diagnosis) pausedByOutage(in *inLink) *Blocked {
 // the router has no link to any of its brokers.
 func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
 	if name := a.key.Text(); q.describe(a).noun == "" && q.r.core.catalog.IsExternal(name) {
-		return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedPathLost, Text: "No router with a working autolink for " + name + " can be reached"})
+		return cmp.Or(q.brokerOutage(a), &Blocked{Code: codePathLost, Text: "No router with a working autolink for " + name + " can be reached"})
 	}
 	return cmp.Or(q.brokerOutage(a), q.describe(a).blocked, &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 		"The %[1]s %[2]s is unavailable: its broker is stopped or unreachable, or the %[1]s is draining or a replica", q.noun(a), a.key.Text())})
@@ -297,11 +297,11 @@ func (q *diagnosis) describe(a *addressEntry) nameStatus {
 func blockedNoConsumer(a *addressEntry) *Blocked {
 	if away := a.fwd.Load().unreachable; len(away) > 0 {
 		return &Blocked{
-			Code: BlockedPathLost, Router: away[0].id,
+			Code: codePathLost, Router: away[0].id,
 			Text: fmt.Sprintf("The consumer of %s is at router %s, which is unreachable", a.key.Text(), away[0].id),
 		}
 	}
-	return &Blocked{Code: BlockedNoConsumer, Text: "No receiver is attached to " + a.key.Text()}
+	return &Blocked{Code: codeNoConsumer, Text: "No receiver is attached to " + a.key.Text()}
 }
 
 // blockedRemotely explains unsettled messages that were forwarded to other routers, which know the
@@ -316,7 +316,7 @@ func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 		ids[i] = n.id
 	}
 	return &Blocked{
-		Code: BlockedUnsettled, Router: ids[0],
+		Code: codeUnsettled, Router: ids[0],
 		Text: fmt.Sprintf("%s sent towards router %s and not settled yet", countMessages(unsettled, "was", "were"), strings.Join(ids, " or ")),
 	}
 }
@@ -402,20 +402,20 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		if queued > 0 {
 			text += "; " + countMessages(queued, "waits", "wait") + " behind them"
 		}
-		return blockedByPeer(out, BlockedUnsettled, text, countMessages(unsettled, "", ""), problem.LongAge(since(sentAt))), queued + unsettled
+		return blockedByPeer(out, codeUnsettled, text, countMessages(unsettled, "", ""), problem.LongAge(since(sentAt))), queued + unsettled
 	case queued == 0 || since(queuedAt) < minBlockedTime:
 		return nil, 0
 	case credit > 0 && windowClosed:
-		return blockedByPeer(out, BlockedNotReading, "%s has given credit, but its session window (incoming-window) is closed; %s for it, the oldest for %s",
+		return blockedByPeer(out, codeNotReading, "%s has given credit, but its session window (incoming-window) is closed; %s for it, the oldest for %s",
 			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
 	case credit > 0:
-		return blockedByPeer(out, BlockedNotReading, "%s does not read its connection; %s for it, the oldest for %s",
+		return blockedByPeer(out, codeNotReading, "%s does not read its connection; %s for it, the oldest for %s",
 			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
 	case draining:
-		return blockedByPeer(out, BlockedDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
+		return blockedByPeer(out, codeDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
 			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
 	}
-	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.since(zeroAt)), countMessages(queued, "waits", "wait")), queued
+	return blockedByPeer(out, codeNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.since(zeroAt)), countMessages(queued, "waits", "wait")), queued
 }
 
 // recentRefusal explains a link to the address that was refused within refusalWindow, or returns

@@ -26,7 +26,7 @@ func TestWhyNothingArrives(t *testing.T) {
 		text   string
 		nobody bool // no peer is responsible
 	}{
-		{"nobody receives", func(g *rig, s *end, b *peer) *end { return nil }, BlockedNoConsumer, "No receiver is attached to q", true},
+		{"nobody receives", func(g *rig, s *end, b *peer) *end { return nil }, codeNoConsumer, "No receiver is attached to q", true},
 		{"all is well", func(g *rig, s *end, b *peer) *end {
 			r := b.receiver("q", 10)
 			s.sendN(3)
@@ -39,17 +39,17 @@ func TestWhyNothingArrives(t *testing.T) {
 			r := b.receiver("q", 0)
 			s.sendN(250)
 			return r
-		}, BlockedNoCredit, "Consumer peer at 127.0.0.1:1 has given no credit for 12 s; 250 messages wait for it", false},
+		}, codeNoCredit, "Consumer peer at 127.0.0.1:1 has given no credit for 12 s; 250 messages wait for it", false},
 		{"capacity used up by what is not settled", func(g *rig, s *end, b *peer) *end {
 			r := b.receiver("q", 1000)
 			s.sendN(250)
 			return r
-		}, BlockedUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 250 messages, the oldest for 12 s", false},
+		}, codeUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 250 messages, the oldest for 12 s", false},
 		{"some not settled, no credit for more", func(g *rig, s *end, b *peer) *end {
 			r := b.receiver("q", 10)
 			s.sendN(250)
 			return r
-		}, BlockedUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 10 messages, the oldest for 12 s; 240 messages wait behind them", false},
+		}, codeUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 10 messages, the oldest for 12 s; 240 messages wait behind them", false},
 		{"drained", func(g *rig, s *end, b *peer) *end {
 			r := b.receiver("q", 0)
 			r.l.Draining = true
@@ -58,7 +58,7 @@ func TestWhyNothingArrives(t *testing.T) {
 			g.run()
 			s.sendN(250)
 			return r
-		}, BlockedDraining, "Consumer peer at 127.0.0.1:1 drained its link and has given no credit since; 250 messages wait for it", false},
+		}, codeDraining, "Consumer peer at 127.0.0.1:1 drained its link and has given no credit since; 250 messages wait for it", false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -44,18 +44,18 @@ type Binding struct {
 
 // The reasons for refusing an exchange or a binding (RT 5.1).
 var (
-	ErrExchangeName    = error(wireText("exchange requires a unique name"))
-	ErrExchangeAddress = error(wireText("exchange address is mandatory"))
-	ErrSameExchange    = error(wireText("duplicate exchange name"))
-	ErrSameAddress     = error(wireText("duplicate exchange address"))
+	errExchangeName    = error(wireText("exchange requires a unique name"))
+	errExchangeAddress = error(wireText("exchange address is mandatory"))
+	errSameExchange    = error(wireText("duplicate exchange name"))
+	errSameAddress     = error(wireText("duplicate exchange address"))
 	ErrMatchMethod     = error(wireText("Exchange matchMethod must be either 'amqp' or 'mqtt'"))
-	ErrExchangePhase   = error(wireText("phase must be in the range 0-9"))
-	ErrNoExchange      = error(wireText("Binding configuration requires an exchange"))
-	ErrUnknownExchange = error(wireText("Named exchange does not exist"))
-	ErrBindingKey      = error(wireText("The binding key pattern is invalid"))
-	ErrNoNextHop       = error(wireText("No next hop specified"))
-	ErrSameBinding     = error(wireText("Duplicate next hop name"))
-	ErrSameNextHop     = error(wireText("Next hop for key already exists"))
+	errExchangePhase   = error(wireText("phase must be in the range 0-9"))
+	errNoExchange      = error(wireText("Binding configuration requires an exchange"))
+	errUnknownExchange = error(wireText("Named exchange does not exist"))
+	errBindingKey      = error(wireText("The binding key pattern is invalid"))
+	errNoNextHop       = error(wireText("No next hop specified"))
+	errSameBinding     = error(wireText("Duplicate next hop name"))
+	errSameNextHop     = error(wireText("Next hop for key already exists"))
 )
 
 // An exchangeTable has the router's exchanges. The core owns it.
@@ -136,32 +136,32 @@ func (t *exchangeTable) releaseHop(h *hop) {
 // X6). The result has its identity.
 func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 	if cfg.Name == "" {
-		return cfg, ErrExchangeName
+		return cfg, errExchangeName
 	}
 	key, ok := r.home.Key(cfg.Address, '0'+byte(cfg.Phase))
 	if !ok {
-		return cfg, ErrExchangeAddress
+		return cfg, errExchangeAddress
 	}
 	err := ErrForbidden // the router is closing
 	r.callCore(func(co *core) {
 		if co.exchanges.byAddress[cfg.Address] != nil {
-			err = ErrSameAddress
+			err = errSameAddress
 			return
 		}
 		if co.exchanges.all.Has(cfg.Name) {
-			err = ErrSameExchange
+			err = errSameExchange
 			return
 		}
 		if !address.IsPhase(cfg.Phase) || !address.IsPhase(cfg.AlternatePhase) {
-			err = ErrExchangePhase
+			err = errExchangePhase
 			return
 		}
 		a := co.configuredEntry(key)
 		if a.exchange != nil { // the same address, spelled differently
-			err = ErrSameAddress
+			err = errSameAddress
 			return
 		}
-		cfg.ID = co.NextIdentity()
+		cfg.ID = co.nextIdentity()
 		x := &exchange{cfg: cfg, addr: a, names: map[string]struct{}{}, routes: map[bindingRoute]struct{}{}}
 		if cfg.Alternate != "" {
 			x.alternate, _ = co.exchanges.acquireHop(cfg.Alternate, cfg.AlternatePhase)
@@ -225,7 +225,7 @@ func (r *Router) Exchanges(only ...uint64) (list []Exchange) {
 // AddBinding checks and adds a binding (RT 5.1). The result has its identity and its key.
 func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 	if cfg.Exchange == "" {
-		return cfg, ErrNoExchange
+		return cfg, errNoExchange
 	}
 	if cfg.Key == "" {
 		cfg.Key = address.AnyTokens
@@ -234,7 +234,7 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 	r.callCore(func(co *core) {
 		x, ok := co.exchanges.all.Named(cfg.Exchange)
 		if !ok {
-			err = ErrUnknownExchange
+			err = errUnknownExchange
 			return
 		}
 		if err = x.validateBinding(&cfg); err != nil {
@@ -242,10 +242,10 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 		}
 		h, ok := co.exchanges.acquireHop(cfg.NextHop, cfg.NextHopPhase)
 		if !ok {
-			err = ErrNoNextHop
+			err = errNoNextHop
 			return
 		}
-		cfg.ID = co.NextIdentity()
+		cfg.ID = co.nextIdentity()
 		y := &binding{cfg: cfg, x: x, hop: h}
 		x.bindings = append(x.bindings, y) // safe: each view keeps its own slice length
 		if cfg.Name != "" {
@@ -262,17 +262,17 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 func (x *exchange) validateBinding(cfg *Binding) error {
 	switch {
 	case cfg.NextHop == "":
-		return ErrNoNextHop
+		return errNoNextHop
 	case !x.cfg.Method.Valid(cfg.Key):
-		return ErrBindingKey
+		return errBindingKey
 	case !address.IsPhase(cfg.NextHopPhase):
-		return ErrExchangePhase
+		return errExchangePhase
 	}
 	if _, ok := x.names[cfg.Name]; ok {
-		return ErrSameBinding
+		return errSameBinding
 	}
 	if _, ok := x.routes[cfg.route()]; ok {
-		return ErrSameNextHop
+		return errSameNextHop
 	}
 	return nil
 }

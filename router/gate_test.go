@@ -55,7 +55,7 @@ func TestAdmissionRefused(t *testing.T) {
 	if p.eng.Remote == nil || p.eng.Remote.ContainerID != "R" {
 		t.Errorf("the router's open is %+v", p.eng.Remote)
 	}
-	if p.closed == nil || p.closed.Error == nil || p.closed.Error.Error() != ErrDisallowed.Error() {
+	if p.closed == nil || p.closed.Error == nil || p.closed.Error.Error() != errDisallowed.Error() {
 		t.Errorf("the close is %+v", p.closed)
 	}
 	if !p.done || p.c.Disallowed() == nil || p.c.Disallowed().Why != "maxConnections 3 of vhost v" || left != 1 {

@@ -60,7 +60,7 @@ func TestReconnectsInProgressAreLimited(t *testing.T) {
 	}
 	for i := range maxReconnects + 1 {
 		_, err := g.r.AddReconnect(Reconnect{Name: fmt.Sprint(i), User: "alice", PerSecond: 1}, 0)
-		if want := map[bool]error{true: ErrReconnects}[i == maxReconnects]; err != want {
+		if want := map[bool]error{true: errReconnects}[i == maxReconnects]; err != want {
 			t.Fatalf("reconnect %d: %v, want %v", i, err, want)
 		}
 	}

@@ -113,7 +113,7 @@ func (c *Conn) traffic() *ConnectionTraffic {
 // users.
 func (q *diagnosis) blameNetwork(key string, b *Blocked) *Blocked {
 	name, ok := address.ProgramName(key)
-	hasOtherCause := b != nil && b.Code != BlockedUnsettled && b.Code != BlockedNoCredit && b.Code != BlockedNotReading
+	hasOtherCause := b != nil && b.Code != codeUnsettled && b.Code != codeNoCredit && b.Code != codeNotReading
 	if !ok || hasOtherCause {
 		return b
 	}

@@ -167,12 +167,12 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	}
 	firstPhase := s.key == address.MobileKey('0', name) // in a later phase, the messages wait at a broker
 	switch s.blocked.Code {
-	case blockedRateLimit, BlockedMemory: // reported for the user or the router, not for each link
-	case BlockedNoConsumer:
+	case blockedRateLimit, codeMemory: // reported for the user or the router, not for each link
+	case codeNoConsumer:
 		if firstPhase {
 			blocked(problem.NoReceiver, problem.Warning)
 		}
-	case BlockedNoCredit, BlockedUnsettled, BlockedNotReading, BlockedDraining:
+	case codeNoCredit, codeUnsettled, codeNotReading, codeDraining:
 		idle := l.watch.settlements.Unchanged(uint32(i.Presettled+i.Accepted+i.Rejected+i.Released+i.Modified), s.now)
 		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
 		case idle < stuckLimit, s.embedded: // only the broker knows how slow its consumers may be

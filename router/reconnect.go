@@ -34,8 +34,8 @@ const maxReconnects = 100
 
 // The reasons for refusing a Reconnect.
 var (
-	ErrPerSecond  = error(wireText("perSecond must be between 1 and 1000"))
-	ErrReconnects = error(wireText("Too many unfinished reconnects: at most 100 reconnects may be in progress. Wait for one to finish, or delete one"))
+	errPerSecond  = error(wireText("perSecond must be between 1 and 1000"))
+	errReconnects = error(wireText("Too many unfinished reconnects: at most 100 reconnects may be in progress. Wait for one to finish, or delete one"))
 )
 
 // reconnect is the runtime state of a Reconnect. The core owns it.
@@ -54,7 +54,7 @@ type reconnect struct {
 // stays open. So do connections to routers, which carry the traffic of other clients.
 func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 	if cfg.PerSecond < 1 || cfg.PerSecond > 1000 {
-		return cfg, ErrPerSecond
+		return cfg, errPerSecond
 	}
 	err := ErrForbidden // the router is closing
 	r.callCore(func(co *core) {
@@ -63,11 +63,11 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 			return
 		}
 		if !co.makeSpaceForReconnect() {
-			err = ErrReconnects
+			err = errReconnects
 			return
 		}
 		err = nil
-		cfg.ID = co.NextIdentity()
+		cfg.ID = co.nextIdentity()
 		x := &reconnect{Reconnect: cfg, core: co, startedAt: co.now(), visitors: map[uint64]bool{}}
 		for _, c := range co.open.all {
 			if c.opts.ID != by && x.selects(&c.opts, c.remote.Load().vhost) {

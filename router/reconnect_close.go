@@ -279,7 +279,7 @@ func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
 		lc := &c.locked
 		lc.interceptors.commits.ReturnParked()
-		isOpenClient := c.HasOpened() && c.opts.Incoming && c.servesClients()
+		isOpenClient := c.hasOpened() && c.opts.Incoming && c.servesClients()
 		if isOpenClient && c.remote.Load().isProton &&
 			!queuelink.IsRouter(c.remote.Load().properties) {
 			c.closedForReconnect.Store(true)

@@ -134,7 +134,7 @@ func TestReconnectRateLimit(t *testing.T) {
 	if _, err := g.r.AddReconnect(Reconnect{Name: "x", PerSecond: 1}, 0); err != ErrNameConflict {
 		t.Errorf("duplicate name: %v, want ErrNameConflict", err)
 	}
-	if _, err := g.r.AddReconnect(Reconnect{PerSecond: 1001}, 0); err != ErrPerSecond {
+	if _, err := g.r.AddReconnect(Reconnect{PerSecond: 1001}, 0); err != errPerSecond {
 		t.Errorf("perSecond 1001: %v, want ErrPerSecond", err)
 	}
 	peers[0].awaitClosed("")

@@ -204,9 +204,9 @@ func (r *Router) radius() int { return int(r.maxHops.Load()) }
 // flight on the longer path.
 func (r *Router) hopLimit() int { return max(r.radius(), len(*r.nodesView.Load())) + 1 }
 
-// NextIdentity returns the next value of the counter that links and configured entities share
+// nextIdentity returns the next value of the counter that links and configured entities share
 // (MG 5).
-func (r *Router) NextIdentity() uint64 { return r.identity.Add(1) }
+func (r *Router) nextIdentity() uint64 { return r.identity.Add(1) }
 
 // NextConnectionID returns the identity for a new connection or connection attempt.
 func (r *Router) NextConnectionID() uint64 { return r.connNumber.Add(1) }

@@ -42,8 +42,8 @@ func formatUserLine(user, password string) (string, error) {
 
 // Errors of AddUser, ChangeUser and RemoveUser.
 var (
-	ErrNoUser   = errors.New("there is no such user")
-	ErrIsUser   = errors.New("the user already exists")
+	errNoUser   = errors.New("there is no such user")
+	errIsUser   = errors.New("the user already exists")
 	errUserName = errors.New("a user name must not be empty, start with #, or contain a colon or a control character")
 )
 
@@ -57,7 +57,7 @@ func AddUser(path, user, password string) error {
 	}
 	return editUsers(path, user, true, func(old string) (string, error) {
 		if old != "" {
-			return "", ErrIsUser
+			return "", errIsUser
 		}
 		return formatUserLine(user, password)
 	})
@@ -67,7 +67,7 @@ func AddUser(path, user, password string) error {
 func ChangeUser(path, user, password string) error {
 	return editUsers(path, user, false, func(old string) (string, error) {
 		if old == "" {
-			return "", ErrNoUser
+			return "", errNoUser
 		}
 		return formatUserLine(user, password)
 	})
@@ -77,7 +77,7 @@ func ChangeUser(path, user, password string) error {
 func RemoveUser(path, user string) error {
 	return editUsers(path, user, false, func(old string) (string, error) {
 		if old == "" {
-			return "", ErrNoUser
+			return "", errNoUser
 		}
 		return "", nil
 	})

@@ -28,10 +28,10 @@ func TestEditUsers(t *testing.T) {
 		user, pw string // a login that must succeed afterwards
 	}{
 		{"add", AddUser(link, "alice@x", "first"), nil, "alice@x", "first"},
-		{"add again", AddUser(link, "alice@x", "second"), ErrIsUser, "alice@x", "first"},
+		{"add again", AddUser(link, "alice@x", "second"), errIsUser, "alice@x", "first"},
 		{"change", ChangeUser(link, "bob", "correct horse"), nil, "bob", "correct horse"},
-		{"change an unknown user", ChangeUser(link, "carol", "x"), ErrNoUser, "bob", "correct horse"},
-		{"remove an unknown user", RemoveUser(link, "carol"), ErrNoUser, "bob", "correct horse"},
+		{"change an unknown user", ChangeUser(link, "carol", "x"), errNoUser, "bob", "correct horse"},
+		{"remove an unknown user", RemoveUser(link, "carol"), errNoUser, "bob", "correct horse"},
 		{"a name that breaks the file", AddUser(link, "a:b", "x"), errUserName, "bob", "correct horse"},
 		{"a comment", AddUser(link, "#a", "x"), errUserName, "bob", "correct horse"},
 		{"another line", AddUser(link, "a\nb", "x"), errUserName, "bob", "correct horse"},

@@ -60,7 +60,7 @@ func (l ListenerSettings) supports(name string) bool {
 // among the mechanisms (CFG S8). An HTTP client must if authentication is required and the profile has CAs (CFG H8).
 func (l ListenerSettings) TLS(p *Profile) (*tls.Config, error) {
 	if l.HTTP {
-		return p.Server(l.AuthenticatePeer && p.HasAuthorities())
+		return p.Server(l.AuthenticatePeer && p.hasAuthorities())
 	}
 	return p.Server(l.usesExternal())
 }

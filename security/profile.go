@@ -228,8 +228,8 @@ func (p *Profile) Server(askCertificate bool) (*tls.Config, error) {
 	return p.serverConfigs[which], nil
 }
 
-// HasAuthorities reports whether the profile has a caCertFile.
-func (p *Profile) HasAuthorities() bool { return p.cas.build != nil }
+// hasAuthorities reports whether the profile has a caCertFile.
+func (p *Profile) hasAuthorities() bool { return p.cas.build != nil }
 
 // refresh reloads the files that have changed, and returns an error if the profile is unusable. A server needs a certificate. The
 // caller holds p.mu.

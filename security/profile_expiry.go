@@ -11,8 +11,8 @@ import (
 	"qdrouter/security/certs"
 )
 
-// ExpiryWarning is how long before a certificate expires the warnings start.
-const ExpiryWarning = 30 * 24 * time.Hour
+// expiryWarning is how long before a certificate expires the warnings start.
+const expiryWarning = 30 * 24 * time.Hour
 
 // Expires returns the earliest expiry in the profile's own certificate chain, up to its CA, or the zero time if it has none. The remarks name the
 // certificates that are not valid yet, expire soon or have expired.
@@ -94,7 +94,7 @@ func validityWarning(c *x509.Certificate, now time.Time) string {
 		return text + " is not valid before " + c.NotBefore.UTC().Format(time.DateTime) + " UTC"
 	case c.NotAfter.Before(now):
 		return text + " expired on " + end
-	case c.NotAfter.Before(now.Add(ExpiryWarning)):
+	case c.NotAfter.Before(now.Add(expiryWarning)):
 		return fmt.Sprintf("%s expires in %d days, on %s", text, DaysLeft(c.NotAfter, now), end)
 	}
 	return ""

@@ -38,7 +38,7 @@ const (
 
 // Options configure an Exporter.
 type Options struct {
-	// Endpoint is the URL of the collector. If it is empty, the environment decides; see [Endpoint].
+	// Endpoint is the URL of the collector. If it is empty, the environment decides; see endpoint.
 	Endpoint string
 	// TLS returns the configuration for the next https connection. If it is nil, the system's defaults apply.
 	TLS func(host string) (*tls.Config, error)
@@ -89,7 +89,7 @@ type Status struct {
 
 // New starts an exporter.
 func New(o Options) (*Exporter, error) {
-	address, err := Endpoint(o.Endpoint, o.Environ)
+	address, err := endpoint(o.Endpoint, o.Environ)
 	if err != nil {
 		return nil, err
 	}
@@ -120,9 +120,9 @@ func New(o Options) (*Exporter, error) {
 	return e, nil
 }
 
-// Endpoint returns the URL to which spans are sent: the configured one, or else the one that OpenTelemetry's environment variables
+// endpoint returns the URL to which spans are sent: the configured one, or else the one that OpenTelemetry's environment variables
 // select. A URL without a path gets OTLP's default path.
-func Endpoint(configured string, environ func(string) string) (string, error) {
+func endpoint(configured string, environ func(string) string) (string, error) {
 	text, exact := configured, false
 	if text == "" {
 		text = environ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")

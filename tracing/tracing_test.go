@@ -196,7 +196,7 @@ func TestEndpoint(t *testing.T) {
 		{"ftp://c", nil, ""},
 	}
 	for _, tt := range tests {
-		got, err := Endpoint(tt.configured, func(name string) string { return tt.environ[name] })
+		got, err := endpoint(tt.configured, func(name string) string { return tt.environ[name] })
 		if got != tt.want || (err != nil) != (tt.want == "") {
 			t.Errorf("%q with %v: %q, %v, want %q", tt.configured, tt.environ, got, err, tt.want)
 		}

@@ -22,11 +22,11 @@ import (
 // connect and disconnect.
 var detailedFamilies = map[string]func(visibleTables) []Sample{
 	"address": func(v visibleTables) []Sample {
-		return (&addressBook{all: true}).samples(v.Addresses(), v.Links())
+		return (&addressBook{all: true}).samples(v.addresses(), v.Links())
 	},
 	"connection": connectionSamples,
 	"link":       linkSamples,
-	"neighbour":  func(v visibleTables) []Sample { return neighbourSamples(v.Connections(), maxDetailed) },
+	"neighbour":  func(v visibleTables) []Sample { return neighbourSamples(v.connections(), maxDetailed) },
 }
 
 // visibleTables is the part of a router's tables that a client may see.
@@ -35,7 +35,7 @@ type visibleTables struct {
 	may    access.Permissions
 }
 
-func (v visibleTables) Connections() []router.ConnectionInfo {
+func (v visibleTables) connections() []router.ConnectionInfo {
 	return slices.DeleteFunc(v.router.Connections(), func(c router.ConnectionInfo) bool {
 		return v.may.Confined() && c.Tenant != string(v.may.Space)
 	})
@@ -46,13 +46,13 @@ func (v visibleTables) Links() []router.LinkInfo {
 		return v.router.Links()
 	}
 	own := map[uint64]bool{}
-	for _, c := range v.Connections() {
+	for _, c := range v.connections() {
 		own[c.ID] = true
 	}
 	return slices.DeleteFunc(v.router.Links(), func(l router.LinkInfo) bool { return !own[l.ConnectionID] })
 }
 
-func (v visibleTables) Addresses() []router.AddressInfo {
+func (v visibleTables) addresses() []router.AddressInfo {
 	return slices.DeleteFunc(v.router.Addresses(), func(a router.AddressInfo) bool {
 		name, _ := address.ProgramName(a.Key)
 		return v.may.Confined() && !v.may.Owns(name)
@@ -117,7 +117,7 @@ func itemSamples[T any](list []T, labels func(*T) [][2]string, measures []itemMe
 
 func linkSamples(r visibleTables) []Sample {
 	containers := map[uint64]string{}
-	for _, c := range r.Connections() {
+	for _, c := range r.connections() {
 		containers[c.ID] = c.Container
 	}
 	return itemSamples(r.Links(), func(l *router.LinkInfo) [][2]string {
@@ -151,7 +151,7 @@ func connectionSamples(r visibleTables) []Sample {
 		}
 		of[l.ConnectionID] = s
 	}
-	return itemSamples(r.Connections(), func(c *router.ConnectionInfo) [][2]string {
+	return itemSamples(r.connections(), func(c *router.ConnectionInfo) [][2]string {
 		return [][2]string{{"connection", strconv.FormatUint(c.ID, 10)}, {"container", c.Container}, {"host", c.Host}, {"user", cmp.Or(c.User, "anonymous")}, {"role", c.Role.String()}}
 	}, []itemMetric[router.ConnectionInfo]{
 		{"qdr_connection_received_total", "messages received on the connection", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].in }},

@@ -42,7 +42,7 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 			return format.Unknown(what, fmt.Sprintf("value %d of %s", e.value, e.name))
 		}
 	}
-	if version := d.RecordVersion(); version > format.Records {
+	if version := d.recordVersion(); version > format.Records {
 		return format.Check(fmt.Sprintf("the record %q", d.Name), version, format.Records)
 	}
 	return nil
@@ -52,14 +52,14 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 // replicated templates.
 const recordPrefix = "$qd."
 
-// RecordVersion returns the format version of the contents of a record, an internal queue in which
+// recordVersion returns the format version of the contents of a record, an internal queue in which
 // the broker keeps its own state. It is [format.First] for a record without a number, and for any
 // other queue.
 //
 // A record has its version in Feed.Queue, which releases up to 0.4.0 preserve and ignore there. The
 // queue that represents a replicated template needs its Feed for replication, so it has the key
 // Version in the JSON text of its template.
-func (d *Definition) RecordVersion() uint64 {
+func (d *Definition) recordVersion() uint64 {
 	var content struct{ Version uint64 }
 	switch {
 	case !strings.HasPrefix(d.Name, recordPrefix):

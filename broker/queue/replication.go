@@ -34,7 +34,7 @@ const (
 // A Feed identifies the source of a replicated queue: the queue at another site whose sequence
 // numbers it uses, and the replication log through which the changes arrive. In a replication log,
 // Origin is the log's own random id. For the broker's internal queues, see
-// [Definition.RecordVersion].
+// recordVersion.
 type Feed struct {
 	Bridge string // name of the bridge that fetches the changes; it is kept when a replica becomes Live
 	Origin string

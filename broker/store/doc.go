@@ -46,7 +46,7 @@
 // cluster members can read it until a newer feature is used. Frames above version 1 follow a
 // version frame, and "format" is raised before the first of them is written. The layout of commit
 // headers and frame headers is the same in all versions. An intact record with an unknown version,
-// kind, flag or field gives [ErrNewer], and is never quarantined or skipped.
+// kind, flag or field gives errNewer, and is never quarantined or skipped.
 //
 // # Replication
 //

@@ -73,7 +73,7 @@ func TestBadChunksLeaveTheStoreUnchanged(t *testing.T) {
 	s.ReplicateChunks(func(yield func([]byte, error) bool) {
 		_ = yield(AppendOps(nil, append([]queue.Op{declare(1, "q", true)}, enqueues(1, 1, 10)...)), nil) && yield(newerFrames["operation"], nil)
 	}, nil, func(err error) { done <- err })
-	if err := <-done; !errors.Is(err, ErrNewer) {
+	if err := <-done; !errors.Is(err, errNewer) {
 		t.Errorf("got %v, want ErrNewer", err)
 	}
 	wantMessages(t, s, 0)

@@ -312,7 +312,7 @@ func (l *loader) finishMessage(r *queueReader, seq queue.Seq, err error) error {
 	case err == nil:
 		m.Annotations = bytes.Clone(m.Annotations)
 		return l.add(queue.Op{Kind: queue.Enqueue, Queue: r.id, Seq: seq, Message: m})
-	case errors.Is(err, ErrNewer):
+	case errors.Is(err, errNewer):
 		return fmt.Errorf("%s: %w", l.store.file.path, err)
 	}
 	l.damaged = append(l.damaged, messageRef{r.id, seq})

@@ -14,7 +14,7 @@ import (
 func replicate(t *testing.T, s *Store, mark string, ops ...queue.Op) {
 	t.Helper()
 	frames := AppendOps(nil, ops)
-	if err := Check(frames); err != nil {
+	if err := check(frames); err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
@@ -169,7 +169,7 @@ func TestDamagedOperationsAreNotReplicated(t *testing.T) {
 	b := AppendOps(nil, []queue.Op{declare(1, "q", true), enqueue(1, 1, durable("a"))})
 	for i := range b {
 		b[i] ^= 1
-		if Check(b) == nil {
+		if check(b) == nil {
 			t.Errorf("damage to byte %d is not detected", i)
 		}
 		b[i] ^= 1

@@ -223,7 +223,7 @@ func (s *scanner) queue(id queue.ID) *scannedQueue {
 // which says that a newer release wrote the data, so that the scan fails instead of treating that
 // data as damage.
 func (s *scanner) usable(err error) bool {
-	if s.newer == nil && errors.Is(err, ErrNewer) {
+	if s.newer == nil && errors.Is(err, errNewer) {
 		s.newer = err
 	}
 	return err == nil

@@ -31,7 +31,7 @@ var newerFrames = map[string][]byte{
 
 func TestCheckTellsNewerFromDamaged(t *testing.T) {
 	for name, f := range newerFrames {
-		if err := Check(f); !errors.Is(err, ErrNewer) || errors.Is(err, ErrDamaged) {
+		if err := check(f); !errors.Is(err, errNewer) || errors.Is(err, ErrDamaged) {
 			t.Errorf("newer %s: got %v", name, err)
 		}
 	}
@@ -41,7 +41,7 @@ func TestCheckTellsNewerFromDamaged(t *testing.T) {
 		"checksum": flipped, "length": frameWith(frameDequeue, "")[:5], "message": frameWith(frameMessage, ""),
 		"definition": frameWith(frameDeclare, "{"), "flow": frameWith(frameFlow, "x"), "mark": frameWith(frameMark, "m"),
 	} {
-		if err := Check(f); !errors.Is(err, ErrDamaged) || errors.Is(err, ErrNewer) {
+		if err := check(f); !errors.Is(err, ErrDamaged) || errors.Is(err, errNewer) {
 			t.Errorf("damaged %s: got %v", name, err)
 		}
 	}
@@ -54,7 +54,7 @@ func TestUncheckedOperationsFailTheStoreWithoutEffect(t *testing.T) {
 		replicate(t, s, "before", declare(1, "q", true))
 		done := make(chan error, 1)
 		s.Replicate(append(AppendOps(nil, []queue.Op{enqueue(1, 1, durable("00000001"))}), f...), []byte("after"), func(err error) { done <- err })
-		if err := <-done; !errors.Is(err, ErrNewer) {
+		if err := <-done; !errors.Is(err, errNewer) {
 			t.Errorf("%s: got %v, want ErrNewer", name, err)
 		}
 		s.Close()
@@ -81,7 +81,7 @@ func TestANewerJournalIsRefusedAndKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if _, err := Open(crashed, Options{}); !errors.Is(err, ErrNewer) {
+			if _, err := Open(crashed, Options{}); !errors.Is(err, errNewer) {
 				t.Errorf("%s: got %v, want ErrNewer", name, err)
 			}
 		}
@@ -103,7 +103,7 @@ func TestANewerCommitRaisesTheVersionOfTheFile(t *testing.T) {
 	if err := errors.Join(c.commit([]batch{{ops: []queue.Op{declare(1, "q", true)}}}), s.closeFiles()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(dir, Options{}); !errors.Is(err, ErrNewer) {
+	if _, err := Open(dir, Options{}); !errors.Is(err, errNewer) {
 		t.Errorf("got %v, want ErrNewer", err)
 	}
 }
@@ -126,7 +126,7 @@ func TestAFileWithANewerRecordIsRefusedAndKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	before, _ := os.ReadFile(path)
-	if _, err := Open(dir, Options{}); !errors.Is(err, ErrNewer) || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), later.Name) {
+	if _, err := Open(dir, Options{}); !errors.Is(err, errNewer) || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), later.Name) {
 		t.Errorf("got %v, want ErrNewer with the record's name", err)
 	}
 	if after, _ := os.ReadFile(path); !bytes.Equal(after, before) {

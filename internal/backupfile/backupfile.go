@@ -111,9 +111,9 @@ func (w *Writer) appendJSON(kind byte, v any) {
 
 // Errors about the content of a file.
 var (
-	ErrNotBackup  = errors.New("this is not a qdrouter backup")
-	ErrIncomplete = errors.New("the backup is incomplete: the file ends too early")
-	ErrDamaged    = errors.New("the backup is damaged: its checksum or structure is wrong")
+	errNotBackup  = errors.New("this is not a qdrouter backup")
+	errIncomplete = errors.New("the backup is incomplete: the file ends too early")
+	errDamaged    = errors.New("the backup is damaged: its checksum or structure is wrong")
 )
 
 // A Visitor receives the parts of a backup before its checksum is verified. Any function may be nil. Slices are valid
@@ -142,9 +142,9 @@ func Read(in io.Reader, v Visitor) (h Header, s Summary, err error) {
 	switch {
 	case err != nil:
 	case len(got) < sha256.Size:
-		err = ErrIncomplete
+		err = errIncomplete
 	case !bytes.Equal(got, want):
-		err = ErrDamaged
+		err = errDamaged
 	}
 	return h, s, err
 }
@@ -159,7 +159,7 @@ func (r *reader) take(n int64) ([]byte, error) {
 	r.buf.Reset()
 	_, err := io.CopyN(&r.buf, r.in, n)
 	if err == io.EOF {
-		err = ErrIncomplete
+		err = errIncomplete
 	}
 	return r.buf.Bytes(), err
 }
@@ -174,7 +174,7 @@ func (r *reader) readBlock() (kind byte, content []byte, err error) {
 	}
 	kind, length := head[0], binary.BigEndian.Uint32(head[1:])
 	if length > maxBlock {
-		return 0, nil, ErrDamaged
+		return 0, nil, errDamaged
 	}
 	content, err = r.take(int64(length))
 	return kind, content, err
@@ -183,7 +183,7 @@ func (r *reader) readBlock() (kind byte, content []byte, err error) {
 func (r *reader) readHeader() (h Header, err error) {
 	start, err := r.take(int64(len(magic)) + 4)
 	if n := min(len(start), len(magic)); string(start[:n]) != magic[:n] {
-		return h, ErrNotBackup
+		return h, errNotBackup
 	}
 	if err != nil {
 		return h, err
@@ -193,7 +193,7 @@ func (r *reader) readHeader() (h Header, err error) {
 	}
 	kind, content, err := r.readBlock()
 	if err == nil && (kind != blockHeader || json.Unmarshal(content, &h) != nil) {
-		err = ErrDamaged
+		err = errDamaged
 	}
 	return h, err
 }
@@ -215,7 +215,7 @@ func (r *reader) readContents(v Visitor) (s Summary, err error) {
 		case kind == blockSummary && json.Unmarshal(b, &s) == nil:
 			return s, nil
 		default:
-			err = ErrDamaged
+			err = errDamaged
 		}
 		if err != nil {
 			return s, err

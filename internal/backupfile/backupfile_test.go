@@ -34,8 +34,8 @@ func TestOnlyAnExactFileIsAccepted(t *testing.T) {
 		t.Fatalf("got %+v, %+v, %v", h, s, err)
 	}
 	for i := range file {
-		if err := read(file[:i]); !errors.Is(err, ErrIncomplete) {
-			t.Errorf("the first %d bytes give %v, want %v", i, err, ErrIncomplete)
+		if err := read(file[:i]); !errors.Is(err, errIncomplete) {
+			t.Errorf("the first %d bytes give %v, want %v", i, err, errIncomplete)
 		}
 		changed := slices.Clone(file)
 		changed[i] ^= 1
@@ -46,7 +46,7 @@ func TestOnlyAnExactFileIsAccepted(t *testing.T) {
 	newer := slices.Clone(file)
 	newer[len(magic)+3]++
 	for want, file := range map[error][]byte{
-		ErrDamaged: append(slices.Clone(file), 0), ErrNotBackup: []byte("router {\n}\n"), format.ErrNewer: newer,
+		errDamaged: append(slices.Clone(file), 0), errNotBackup: []byte("router {\n}\n"), format.ErrNewer: newer,
 	} {
 		if err := read(file); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)

@@ -27,9 +27,9 @@ const (
 // The errors of [Directory.Forget].
 var (
 	ErrUnknown    = errors.New("this router remembers no such broker")
-	ErrOnline     = errors.New("it is online")
-	ErrStarting   = errors.New("it has just started, and waits for the sites with its replicas")
-	ErrRestricted = errors.New("the policy of its interior router does not let this edge router forget a broker")
+	errOnline     = errors.New("it is online")
+	errStarting   = errors.New("it has just started, and waits for the sites with its replicas")
+	errRestricted = errors.New("the policy of its interior router does not let this edge router forget a broker")
 )
 
 // Forget cancels the current version of an offline broker's list at all routers, which removes its
@@ -40,13 +40,13 @@ func (d *Directory) Forget(id ID) error {
 	case l == nil || l.forgotten:
 		return ErrUnknown
 	case d.isStarting(l):
-		return ErrStarting
+		return errStarting
 	case l.owned || d.isOnline(id):
-		return ErrOnline
+		return errOnline
 	case d.restricted && !d.isLocal(l.Host):
-		return ErrRestricted
+		return errRestricted
 	}
-	if l.Author == ByObserver { // other observers have numbered their versions by their own clocks
+	if l.Author == byObserver { // other observers have numbered their versions by their own clocks
 		l.version = max(l.version, uint64(d.Now()))
 	}
 	d.forget(l)
@@ -131,7 +131,7 @@ func (d *Directory) hasFence(l *list) bool {
 // succeeds reports whether next makes the offline list l redundant: next is online, was written by
 // its broker, has the same host or store as l, and contains all names of l.
 func (d *Directory) succeeds(next, l *list) bool {
-	if next == l || next.Author != ByBroker || !(next.isRelatedTo(l) || d.ListAt(l.Host) == next.ID) || !d.isOnline(next.ID) {
+	if next == l || next.Author != byBroker || !(next.isRelatedTo(l) || d.ListAt(l.Host) == next.ID) || !d.isOnline(next.ID) {
 		return false
 	}
 	for key := range l.entries {
@@ -151,7 +151,7 @@ func (d *Directory) expirePredecessors(next *list) {
 		candidates = append(candidates, d.atRouterOf(name)...)
 	}
 	for _, l := range candidates {
-		if l.Author == ByBroker && !l.owned && !l.forgotten && !d.isOnline(l.ID) && d.succeeds(next, l) {
+		if l.Author == byBroker && !l.owned && !l.forgotten && !d.isOnline(l.ID) && d.succeeds(next, l) {
 			d.expire(l)
 		}
 	}
@@ -178,7 +178,7 @@ type Broker struct {
 // known, nor is an empty, offline list derived from records.
 func (d *Directory) FindBroker(id ID) (b Broker, known bool) {
 	l := d.lists[id]
-	if l == nil || l.forgotten || (l.Author == ByObserver && len(l.entries) == 0 && !d.isOnline(id)) {
+	if l == nil || l.forgotten || (l.Author == byObserver && len(l.entries) == 0 && !d.isOnline(id)) {
 		return b, false
 	}
 	b = Broker{ID: id, Host: l.Host, Online: d.isOnline(id), InMemory: l.inMemory(), Follower: d.isOfFollower(l), Version: l.version}

@@ -12,7 +12,7 @@ func TestForget(t *testing.T) {
 		"is refused for an online or unknown broker": func(n *network) {
 			r := n.chain("A", "B")
 			id := r[0].put(x, queue).header.ID
-			if own, other, unknown := r[0].Forget(id), r[1].Forget(id), r[1].Forget("other"); !errors.Is(own, ErrOnline) || !errors.Is(other, ErrOnline) ||
+			if own, other, unknown := r[0].Forget(id), r[1].Forget(id), r[1].Forget("other"); !errors.Is(own, errOnline) || !errors.Is(other, errOnline) ||
 				!errors.Is(unknown, ErrUnknown) {
 				n.Errorf("the errors are %v, %v and %v", own, other, unknown)
 			}

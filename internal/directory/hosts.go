@@ -225,7 +225,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 			d.remove(old)
 		}
 	}
-	if l != nil && l.Author == ByBroker && d.isOnline(l.ID) {
+	if l != nil && l.Author == byBroker && d.isOnline(l.ID) {
 		d.noteCopies(l)
 		d.expirePredecessors(l)
 	}
@@ -249,12 +249,12 @@ func (d *Directory) supersede(observed, l *list) {
 	}
 	before := len(observed.entries)
 	for key := range observed.entries {
-		if _, listed := l.entries[key]; listed || l.Author != BySponsor {
+		if _, listed := l.entries[key]; listed || l.Author != bySponsor {
 			d.set(observed, key, nil)
 		}
 	}
 	switch {
-	case observed.forgotten && l.Author == BySponsor: // keep the tombstone, which the other routers must still receive
+	case observed.forgotten && l.Author == bySponsor: // keep the tombstone, which the other routers must still receive
 	case len(observed.entries) == 0:
 		d.remove(observed)
 	case len(observed.entries) < before:

@@ -31,13 +31,13 @@ func (d *Directory) noteShardGone(l *list, key Key) {
 		e, listed := x.entries[key]
 		return listed && e.Role != deleted
 	}
-	if l.Author == ByBroker && has(l) && slices.ContainsFunc(d.holders[key], func(x *list) bool { return x.Host != l.Host && has(x) && !d.isOfFollower(x) }) {
+	if l.Author == byBroker && has(l) && slices.ContainsFunc(d.holders[key], func(x *list) bool { return x.Host != l.Host && has(x) && !d.isOfFollower(x) }) {
 		d.shardGoneAt[key] = d.Now()
 	}
 }
 
 func (d *Directory) locationOf(l *list) Location {
-	at := Location{Host: l.Host, Stores: l.Author == ByBroker && !l.inMemory()}
+	at := Location{Host: l.Host, Stores: l.Author == byBroker && !l.inMemory()}
 	if online := d.serving[l.ID]; len(online) > 0 {
 		at.Online = true
 		if !slices.Contains(online, l.Host) {

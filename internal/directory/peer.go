@@ -319,9 +319,9 @@ func (p *Peer) lacks(l *list) bool {
 		return true
 	case p.relation == Uplink && !l.owned && !slices.Contains(l.uplinks, p.router): // an edge router's uplinks may be in different networks
 		return false
-	case l.Author == ByObserver && p.relation == Edge && !has.forgotten:
+	case l.Author == byObserver && p.relation == Edge && !has.forgotten:
 		return has.less(l.stamp) || l.less(has)
-	case l.Author == ByObserver && p.relation != Edge: // the peer derives its own list, but may have started too late to see the records
+	case l.Author == byObserver && p.relation != Edge: // the peer derives its own list, but may have started too late to see the records
 		return !known && !p.caughtUp
 	}
 	return has.less(l.stamp)
@@ -504,7 +504,7 @@ func (d *Directory) highestVersion() uint64 { return 1<<62 + uint64(d.Now())<<10
 func (p *Peer) accepts(l *list, u *update) bool {
 	d := p.d
 	switch {
-	case u.forgotten && d.isOnline(u.ID), u.Author != ByBroker && d.isLocal(u.Host) && !u.forgotten:
+	case u.forgotten && d.isOnline(u.ID), u.Author != byBroker && d.isLocal(u.Host) && !u.forgotten:
 		return false
 	case l == nil:
 		return !u.forgotten || d.Now()-u.forgottenAt < forgottenLifetime || len(u.entries) > 0
@@ -512,7 +512,7 @@ func (p *Peer) accepts(l *list, u *update) bool {
 		return true
 	case p == d.uplink && u.site != l.site && !u.less(l.stamp):
 		return true
-	case u.Author == ByObserver && !u.forgotten && !l.forgotten:
+	case u.Author == byObserver && !u.forgotten && !l.forgotten:
 		return p.relation == Uplink
 	}
 	return l.less(u.stamp)
@@ -535,11 +535,11 @@ func (d *Directory) apply(u *update) *list {
 	l.version, l.forgotten, l.forgottenAt, l.expired, l.site = u.version, u.forgotten, u.forgottenAt, false, u.site
 	d.changes.Forgotten = d.changes.Forgotten || l.forgotten
 	d.stamped(l)
-	from, sponsored := SourceOf(l.ID)
+	from, sponsored := sourceOf(l.ID)
 	if !sponsored {
 		from = Source{Host: l.Host}
 	}
-	if l.Author != ByBroker && d.sources[from] != nil && d.listOf(from).ID == l.ID { // this router's own records of the host count too
+	if l.Author != byBroker && d.sources[from] != nil && d.listOf(from).ID == l.ID { // this router's own records of the host count too
 		d.review(from)
 	}
 	return l

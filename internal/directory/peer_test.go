@@ -166,7 +166,7 @@ func TestRestrictedEdgeSendsNoLists(t *testing.T) {
 	n.settle()
 	n.expect("own", "ordinary", hub)
 	hub.stopBroker()
-	if err := e.Forget(hub.header.ID); !errors.Is(err, ErrRestricted) {
+	if err := e.Forget(hub.header.ID); !errors.Is(err, errRestricted) {
 		t.Errorf("Forget returns %v", err)
 	}
 	if err := n.wires[0].peers[1].Receive(appendBegin(nil, e.lists[e.header.ID], true, false)); err == nil {

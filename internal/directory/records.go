@@ -33,9 +33,9 @@ const sponsoredPrefix = "edge-"
 
 func (id ID) isSponsored() bool { return strings.HasPrefix(string(id), sponsoredPrefix) }
 
-// SourceOf returns the records from which a sponsored list is derived. ok is false for any other
+// sourceOf returns the records from which a sponsored list is derived. ok is false for any other
 // list.
-func SourceOf(id ID) (_ Source, ok bool) {
+func sourceOf(id ID) (_ Source, ok bool) {
 	part, name, _ := strings.Cut(strings.TrimPrefix(string(id), sponsoredPrefix), "@")
 	sponsor, err := url.QueryUnescape(part)
 	return Source{queuelink.Host(name), sponsor}, id.isSponsored() && err == nil
@@ -44,9 +44,9 @@ func SourceOf(id ID) (_ Source, ok bool) {
 // listOf returns the header of the list of names that is currently derived from a broker's flooded
 // records.
 func (d *Directory) listOf(s Source) Header {
-	header := Header{ID: s.ID(), Host: s.Host, Author: ByObserver, Dispensable: true}
+	header := Header{ID: s.ID(), Host: s.Host, Author: byObserver, Dispensable: true}
 	if s.Sponsor != "" {
-		header.Author = BySponsor
+		header.Author = bySponsor
 	} else if h := d.hosts[s.Host]; h != nil && h.announcement.ID.isSponsored() {
 		header.ID = observedEdgeID(s.Host)
 	}
@@ -207,7 +207,7 @@ func (d *Directory) review(from Source) {
 // reconsider schedules one key of l to be derived from its broker's records again, because another
 // list has changed its entry for the key.
 func (d *Directory) reconsider(l *list, key Key) {
-	if s := d.sources[Source{Host: l.Host}]; l.Author == ByObserver && s != nil && s.heard[key] != 0 && d.announcedBy(s) != nil {
+	if s := d.sources[Source{Host: l.Host}]; l.Author == byObserver && s != nil && s.heard[key] != 0 && d.announcedBy(s) != nil {
 		s.noteChange(key, Present)
 		d.dirtySources[s] = struct{}{}
 	}
@@ -224,7 +224,7 @@ func (d *Directory) announcedBy(s *source) *list {
 // isOfFollower reports whether a list has the names that only a follower of an online cluster has.
 func (d *Directory) isOfFollower(l *list) bool {
 	h := d.hosts[l.Host]
-	return l.Author == ByObserver && h != nil && !h.reachable && h.announcement.Version == 0 && d.isOnline(h.announcement.ID)
+	return l.Author == byObserver && h != nil && !h.reachable && h.announcement.Version == 0 && d.isOnline(h.announcement.ID)
 }
 
 // transcribe updates the list of names that this router derives from a broker's flooded records,

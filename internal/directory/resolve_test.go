@@ -58,7 +58,7 @@ func TestResolve(t *testing.T) {
 			want:    "topic wait / A B",
 		},
 		"restricted primary": {
-			holders: []holding{off(with(at("A", older), func(h *holding) { h.Author, h.Dispensable = BySponsor, true })), at("B", newer)}, want: "topic wait / B",
+			holders: []holding{off(with(at("A", older), func(h *holding) { h.Author, h.Dispensable = bySponsor, true })), at("B", newer)}, want: "topic wait / B",
 		},
 		"shadowed queue drains": {holders: []holding{at("A", Entry{OfTemplate: true}), at("B", queue)}, want: "queue B / A B"},
 		"second promotion fences": {

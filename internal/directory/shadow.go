@@ -77,9 +77,9 @@ func (d *Directory) findHidden(name string, key Key) (hidden *Holder) {
 // dispensable.
 func (d *Directory) expectsReceipts(h *Holder) bool {
 	if len(h.Online) == 0 {
-		return h.list.Author == ByBroker && !h.list.Dispensable
+		return h.list.Author == byBroker && !h.list.Dispensable
 	}
-	return h.list.Author == ByBroker && !d.hosts[h.Online[0]].stale
+	return h.list.Author == byBroker && !d.hosts[h.Online[0]].stale
 }
 
 // NeedsReceipt reports whether a list's broker has yet to acknowledge a key, another broker's topic

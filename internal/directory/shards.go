@@ -62,7 +62,7 @@ func (d *Directory) Shards(n *Name) []Shard {
 // member's records.
 func (d *Directory) shardName(l *list) string {
 	id := l.ID
-	if l.Author != ByBroker {
+	if l.Author != byBroker {
 		id = d.ListAt(l.Host)
 		for _, other := range d.lists {
 			if id == "" && other.Term != 0 && (other.Host == l.Host || slices.Contains(other.members, l.Host)) {

@@ -15,7 +15,7 @@ import (
 // from an uplink to Qpid Dispatch.
 func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 	for _, l := range d.ofRouter[router] {
-		if !l.forgotten && l.Author != ByObserver && l.ID != (Source{l.Host, sponsor}).ID() {
+		if !l.forgotten && l.Author != byObserver && l.ID != (Source{l.Host, sponsor}).ID() {
 			rival = max(rival, l.Host)
 		}
 	}

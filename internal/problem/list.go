@@ -92,7 +92,7 @@ func (l *List) Hold(source string, problems ...Problem) {
 	}
 }
 
-// Current returns the problems in the order of [Compare]. The caller must hold no lock that a
+// Current returns the problems in the order of compare. The caller must hold no lock that a
 // detector takes.
 func (l *List) Current() []Problem {
 	if l == nil {
@@ -185,8 +185,8 @@ type key struct {
 
 func (p *Problem) key() key { return key{p.Kind, p.Subject, p.Owner} }
 
-// Compare orders problems by severity, and then from cause to symptom.
-func Compare(a, b Problem) int {
+// compare orders problems by severity, and then from cause to symptom.
+func compare(a, b Problem) int {
 	return cmp.Or(cmp.Compare(b.Severity, a.Severity), cmp.Compare(a.Kind.Rank(), b.Kind.Rank()), cmp.Compare(a.Omitted, b.Omitted), cmp.Compare(a.Subject, b.Subject))
 }
 
@@ -194,7 +194,7 @@ func Compare(a, b Problem) int {
 // duplicates. It replaces the problems beyond MaxOfKind by one summary entry for each kind and
 // severity.
 func bound(all []Problem) (kept []Problem) {
-	slices.SortStableFunc(all, Compare)
+	slices.SortStableFunc(all, compare)
 	seen := map[key]bool{}
 	all = slices.DeleteFunc(all, func(p Problem) bool {
 		repeated := seen[p.key()] && p.Omitted == 0
@@ -216,7 +216,7 @@ func bound(all []Problem) (kept []Problem) {
 		p.Text = fmt.Sprintf("%d more problems of the kind %s are not listed", p.Omitted, p.Kind)
 		kept = append(kept, p.Advising(p.Kind.Describe().Remedy))
 	}
-	slices.SortStableFunc(kept, Compare)
+	slices.SortStableFunc(kept, compare)
 	return kept
 }
 

@@ -28,7 +28,7 @@ func Read(router string, text func(attribute string) string) Listed {
 // Merge sorts the problems of several routers. If routers list the same problem, and its kind is
 // marked Common, Merge keeps only the most severe entry.
 func Merge(all []Listed) []Listed {
-	slices.SortStableFunc(all, func(a, b Listed) int { return Compare(a.Problem, b.Problem) })
+	slices.SortStableFunc(all, func(a, b Listed) int { return compare(a.Problem, b.Problem) })
 	seen := map[key]bool{}
 	return slices.DeleteFunc(all, func(p Listed) bool {
 		repeated := seen[p.key()]

@@ -81,8 +81,8 @@ func (m *Limiter) rates() (r sendingRates, limited bool) {
 	return r, (r != sendingRates{} || (m.txns != nil && m.account.limitsAttaches())) && !m.lifted.Load()
 }
 
-// HasCeiling reports whether a rate limit caps the credit of a link. m may be nil.
-func (m *Limiter) HasCeiling(l *amqp.Link) bool { return m != nil && m.senders[l] != nil }
+// hasCeiling reports whether a rate limit caps the credit of a link. m may be nil.
+func (m *Limiter) hasCeiling(l *amqp.Link) bool { return m != nil && m.senders[l] != nil }
 
 // RemoteAttach implements amqp.Handler. It starts to limit a link on which the peer sends, unless
 // the link is exempt.

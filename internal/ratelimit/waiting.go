@@ -132,7 +132,7 @@ func (m *Limiter) SlowedBy() string {
 // LimitOf returns the setting that has last slowed a link, or "" if the link is not limited. m may
 // be nil.
 func (m *Limiter) LimitOf(l *amqp.Link) string {
-	if !m.HasCeiling(l) {
+	if !m.hasCeiling(l) {
 		return ""
 	}
 	return m.senders[l].slowed.by.String()
@@ -141,7 +141,7 @@ func (m *Limiter) LimitOf(l *amqp.Link) string {
 // LinkSlowedBy describes the rate limit for which a link is waiting, or just was. It returns "" if
 // there is none.
 func (m *Limiter) LinkSlowedBy(l *amqp.Link) string {
-	if !m.HasCeiling(l) {
+	if !m.hasCeiling(l) {
 		return ""
 	}
 	s := m.senders[l]

@@ -53,7 +53,7 @@ func (x *Index[T]) Selectors() int { return x.selectors }
 
 // Read decodes the fields of a queued message into m, once for all selectors. The result is for
 // Candidates and for [Selector.MatchRead] with the selectors that the index has now. The arguments
-// are those of [Selector.MatchQueuedWithin]. It returns an upper bound of the number of candidates,
+// are those of matchQueuedWithin. It returns an upper bound of the number of candidates,
 // and false if it has run out of steps.
 func (x *Index[T]) Read(m *Message, payload []byte, deliveryCount uint32, expires int64, maxSteps int) (candidates int, ok bool) {
 	x.terms, m.steps = x.terms[:0], 0

@@ -26,13 +26,13 @@ type node struct {
 	pattern []patternToken
 }
 
-// An Error says what is wrong with a selector, and where.
-type Error struct {
+// A syntaxError says what is wrong with a selector, and where.
+type syntaxError struct {
 	Position int // number of characters before the error
 	Problem  string
 }
 
-func (e *Error) Error() string {
+func (e *syntaxError) Error() string {
 	return fmt.Sprintf("selector, character %d: %s", e.Position+1, e.Problem)
 }
 
@@ -63,11 +63,11 @@ type parser struct {
 func Parse(text string) (s *Selector, err error) {
 	p := &parser{text: text, s: &Selector{size: len(text), properties: map[string]int{}}, names: map[string]int{}}
 	if len(text) > maxLength {
-		return nil, &Error{0, fmt.Sprintf("it is %d bytes long, and the limit is %d", len(text), maxLength)}
+		return nil, &syntaxError{0, fmt.Sprintf("it is %d bytes long, and the limit is %d", len(text), maxLength)}
 	}
 	defer func() {
 		if e := recover(); e != nil {
-			wrong, ok := e.(*Error)
+			wrong, ok := e.(*syntaxError)
 			if !ok {
 				panic(e)
 			}
@@ -86,7 +86,7 @@ func Parse(text string) (s *Selector, err error) {
 
 // fail aborts parsing with a panic that Parse recovers.
 func (p *parser) fail(at int, format string, args ...any) {
-	panic(&Error{utf8.RuneCountInString(p.text[:at]), fmt.Sprintf(format, args...)})
+	panic(&syntaxError{utf8.RuneCountInString(p.text[:at]), fmt.Sprintf(format, args...)})
 }
 
 var keywords = map[string]bool{"AND": true, "OR": true, "NOT": true, "BETWEEN": true, "LIKE": true, "ESCAPE": true, "IN": true, "IS": true, "NULL": true, "TRUE": true, "FALSE": true}

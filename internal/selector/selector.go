@@ -87,12 +87,12 @@ var fields = map[string]identifier{
 // given time, in Unix milliseconds. With 0 it does not expire, and the selector does not see the
 // ttl or the absolute-expiry-time that it arrived with.
 func (s *Selector) MatchQueued(message []byte, deliveryCount uint32, expires int64) bool {
-	return s.MatchQueuedWithin(message, deliveryCount, expires, math.MaxInt)
+	return s.matchQueuedWithin(message, deliveryCount, expires, math.MaxInt)
 }
 
-// MatchQueuedWithin reports whether a queued message matches, like MatchQueued, in at most maxSteps
+// matchQueuedWithin reports whether a queued message matches, like MatchQueued, in at most maxSteps
 // evaluation steps.
-func (s *Selector) MatchQueuedWithin(message []byte, deliveryCount uint32, expires int64, maxSteps int) bool {
+func (s *Selector) matchQueuedWithin(message []byte, deliveryCount uint32, expires int64, maxSteps int) bool {
 	return s.match(message, deliveryCount, amqp.Some(expires), maxSteps)
 }
 

@@ -19,8 +19,8 @@ const (
 	NoOutcome  = "none"       // the delivery was settled without an outcome, or its link has ended
 )
 
-// Outcomes are the values of [Line.Outcome].
-var Outcomes = []string{"accepted", "rejected", "released", "modified", Presettled, Dropped, NoOutcome}
+// allOutcomes are the values of [Line.Outcome].
+var allOutcomes = []string{"accepted", "rejected", "released", "modified", Presettled, Dropped, NoOutcome}
 
 // A Line describes one message where it has entered or left the network. Its JSON form is the
 // protocol between a router and a tap's client.

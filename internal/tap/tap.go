@@ -40,7 +40,7 @@ type Selection struct {
 	Address  string   // the full name of an address, queue or topic
 	Replies  bool     // the messages to the reply addresses of those messages are shown too
 	Bodies   bool     // lines have the start of the body
-	Outcomes []string // some of [Outcomes]; empty = all
+	Outcomes []string // some of allOutcomes; empty = all
 }
 
 // Selects reports whether the selection includes a line's outcome.
@@ -52,8 +52,8 @@ func (s *Selection) Selects(l *Line) bool {
 func ParseOutcomes(list string) (outcomes []string, err error) {
 	for word := range strings.SplitSeq(list, ",") {
 		word = strings.ToLower(strings.TrimSpace(word))
-		if !slices.Contains(Outcomes, word) {
-			return nil, fmt.Errorf("%q is not an outcome: choose from %s", word, strings.Join(Outcomes, ", "))
+		if !slices.Contains(allOutcomes, word) {
+			return nil, fmt.Errorf("%q is not an outcome: choose from %s", word, strings.Join(allOutcomes, ", "))
 		}
 		if !slices.Contains(outcomes, word) {
 			outcomes = append(outcomes, word)

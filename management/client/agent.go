@@ -150,8 +150,8 @@ func (a *Agent) Nodes(ctx context.Context) ([]string, error) {
 	return nodes, nil
 }
 
-// Routers returns the ids of all routers of the network.
-func (a *Agent) Routers(ctx context.Context) ([]string, error) {
+// routers returns the ids of all routers of the network.
+func (a *Agent) routers(ctx context.Context) ([]string, error) {
 	nodes, err := a.Nodes(ctx)
 	var ids []string
 	for _, node := range nodes {

@@ -21,7 +21,7 @@ import (
 // Options select the router to connect to and the credentials (MG 11.1).
 type Options struct {
 	URL     URL           // its user and password are ignored
-	Timeout time.Duration // limit for each blocking step; 0 means DefaultTimeout
+	Timeout time.Duration // limit for each blocking step; 0 means defaultTimeout
 
 	// Connect opens the connection that carries TLS and SASL; nil means TCP to the URL's host.
 	Connect func(context.Context) (net.Conn, error)
@@ -45,8 +45,8 @@ type Options struct {
 	TokenFile string // regular file that overrides Token; when it changes, the token is renewed on the open connection
 }
 
-// DefaultTimeout is the limit for each step if Options.Timeout is 0.
-const DefaultTimeout = 60 * time.Second
+// defaultTimeout is the limit for each step if Options.Timeout is 0.
+const defaultTimeout = 60 * time.Second
 
 // A Conn is a connection to a router.
 type Conn struct {
@@ -63,7 +63,7 @@ type Conn struct {
 // frames count as one step.
 func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	if opts.Timeout == 0 {
-		opts.Timeout = DefaultTimeout
+		opts.Timeout = defaultTimeout
 	}
 	tokens, err := opts.loadToken()
 	if err != nil {
@@ -242,7 +242,7 @@ func (l *agentLinks) checkRouterExists(ctx context.Context) error {
 		return err
 	}
 	defer agent.Close()
-	routers, err := agent.Routers(ctx)
+	routers, err := agent.routers(ctx)
 	if err != nil || slices.Contains(routers, id) {
 		return err
 	}

@@ -42,12 +42,12 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.Description }
 
-// Class returns the exception name for the status (MG 8.1).
-func (e *StatusError) Class() string {
+// class returns the exception name for the status (MG 8.1).
+func (e *StatusError) class() string {
 	switch e.Status {
 	case StatusBadRequest:
 		return "BadRequestStatus"
-	case StatusUnauthorized:
+	case statusUnauthorized:
 		return "UnauthorizedStatus"
 	case StatusForbidden:
 		return "ForbiddenStatus"
@@ -57,7 +57,7 @@ func (e *StatusError) Class() string {
 		return "InternalServerErrorStatus"
 	case StatusNotImplemented:
 		return "NotImplementedStatus"
-	case StatusServiceUnavailable:
+	case statusServiceUnavailable:
 		return "ServiceUnavailableStatus"
 	}
 	return "ManagementError"
@@ -69,12 +69,12 @@ const (
 	StatusCreated             = 201
 	StatusNoContent           = 204
 	StatusBadRequest          = 400
-	StatusUnauthorized        = 401
+	statusUnauthorized        = 401
 	StatusForbidden           = 403
 	StatusNotFound            = 404
 	StatusInternalServerError = 500
 	StatusNotImplemented      = 501
-	StatusServiceUnavailable  = 503
+	statusServiceUnavailable  = 503
 )
 
 // Class returns the exception name that the tools print before the text of err (MG 11.5).
@@ -83,7 +83,7 @@ func Class(err error) string {
 	var status *StatusError
 	switch {
 	case errors.As(err, &status):
-		return status.Class()
+		return status.class()
 	case errors.As(err, &failure):
 		return failure.Kind
 	case errors.Is(err, context.DeadlineExceeded):

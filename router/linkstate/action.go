@@ -94,13 +94,13 @@ func (s Send) Address() string {
 	case ToNeighbours:
 		return "amqp:/_local/qdhello"
 	case ToAll:
-		return "amqp:/_topo/" + Area + "/all/qdrouter"
+		return "amqp:/_topo/" + defaultArea + "/all/qdrouter"
 	case ToAllMobile:
-		return "_topo/" + Area + "/all/qdrouter.ma"
+		return "_topo/" + defaultArea + "/all/qdrouter.ma"
 	case ToRouter:
-		return "amqp:/_topo/" + Area + "/" + s.Router + "/qdrouter"
+		return "amqp:/_topo/" + defaultArea + "/" + s.Router + "/qdrouter"
 	default:
-		return "amqp:/_topo/" + Area + "/" + s.Router + "/qdrouter.ma"
+		return "amqp:/_topo/" + defaultArea + "/" + s.Router + "/qdrouter.ma"
 	}
 }
 
@@ -197,10 +197,10 @@ type Module string
 
 // The log modules of the router protocol.
 const (
-	ModuleRouter Module = "ROUTER"
-	ModuleHello  Module = "ROUTER_HELLO"
-	ModuleLS     Module = "ROUTER_LS"
-	ModuleMA     Module = "ROUTER_MA"
+	moduleRouter Module = "ROUTER"
+	moduleHello  Module = "ROUTER_HELLO"
+	moduleLS     Module = "ROUTER_LS"
+	moduleMA     Module = "ROUTER_MA"
 )
 
 // A Level is the severity of a log line.

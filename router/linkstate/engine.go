@@ -213,22 +213,22 @@ func (e *Engine) receive(ev Received) {
 	switch m := ev.Message.(type) {
 	case *Hello:
 		if e.compatible(m, m.ID, m.Version) {
-			e.logf(ModuleHello, Trace, "RCVD: %s", m)
+			e.logf(moduleHello, Trace, "RCVD: %s", m)
 			e.helloReceived(ev.Link, m)
 		}
 	case *RA:
 		if e.compatible(m, m.ID, m.Version) {
-			e.logf(ModuleLS, Trace, "RCVD: %s", m)
+			e.logf(moduleLS, Trace, "RCVD: %s", m)
 			e.raReceived(m, ev.Trace, ev.Link)
 		}
 	case *LSU:
 		if e.compatible(m, m.ID, m.Version) {
-			e.logf(ModuleLS, Trace, "RCVD: %s", m)
+			e.logf(moduleLS, Trace, "RCVD: %s", m)
 			e.lsuReceived(m)
 		}
 	case *LSR:
 		if e.compatible(m, m.ID, m.Version) {
-			e.logf(ModuleLS, Trace, "RCVD: %s", m)
+			e.logf(moduleLS, Trace, "RCVD: %s", m)
 			e.lsrReceived(m)
 		}
 	case *MAR:
@@ -243,12 +243,12 @@ func (e *Engine) receive(ev Received) {
 // compatible reports whether the protocol version of m is supported (IR 2.5), and warns once for
 // each router if not. MAR and MAU use mobileCompatible.
 func (e *Engine) compatible(m Message, id string, version int64) bool {
-	if version <= ProtocolVersion {
+	if version <= protocolVersion {
 		return true
 	}
 	if !e.incompat[id] {
 		e.incompat[id] = true
-		e.logf(ModuleRouter, Warning, "Received %s at protocol version %d from %s.  Ignoring.", m.Opcode(), version, id)
+		e.logf(moduleRouter, Warning, "Received %s at protocol version %d from %s.  Ignoring.", m.Opcode(), version, id)
 	}
 	return false
 }
@@ -267,31 +267,31 @@ func (e *Engine) logf(m Module, l Level, format string, args ...any) {
 // sendRA sends a router advertisement to all routers, and restarts the RA interval.
 func (e *Engine) sendRA() {
 	e.lastRA, e.owedRA = e.now, false
-	m := &RA{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq, MobileSeq: e.local.seq}
+	m := &RA{Process: e.cfg.Process, ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea, Instance: e.cfg.Instance, LSSeq: e.lsSeq, MobileSeq: e.local.seq}
 	e.emit(Send{Scope: ToAll, Message: m})
-	e.logf(ModuleLS, Trace, "SENT: %s", m)
+	e.logf(moduleLS, Trace, "SENT: %s", m)
 }
 
 // sendLSR requests the link state of n, and records the request for retries.
 func (e *Engine) sendLSR(n *node) {
 	n.lsr = n.lsr.sent(n.lsSeq, n.raLSSeq, e.now, lsrRetry)
-	m := &LSR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area}
+	m := &LSR{ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea}
 	e.emit(Send{Scope: ToRouter, Router: n.id, Message: m})
-	e.logf(ModuleLS, Trace, "SENT: %s to: %s", m, n.id)
+	e.logf(moduleLS, Trace, "SENT: %s to: %s", m, n.id)
 }
 
 // sendMAR requests the mobile address updates of n after n.mobileSeq, and records the request for
 // retries.
 func (e *Engine) sendMAR(n *node) {
 	n.mar = n.mar.sent(n.mobileSeq, n.raMobileSeq, e.now, marRetry)
-	m := &MAR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, HaveSeq: n.mobileSeq}
+	m := &MAR{ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea, HaveSeq: n.mobileSeq}
 	if n.mobileInDoubt() {
 		// A router without addresses never answers, so the delay grows.
 		m.HaveSeq = 0
 		n.confirmAt = e.now.Add(min(max(marRetry, e.now.Sub(n.restartedAt)/2), maxRetry))
 	}
 	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: m})
-	e.logf(ModuleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, m.HaveSeq, min(1, int(n.outLink())))
+	e.logf(moduleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, m.HaveSeq, min(1, int(n.outLink())))
 }
 
 // NodeInfo is what management shows of a router (IR 2.18).
@@ -313,13 +313,13 @@ type NodeInfo struct {
 // Nodes returns this router and the others in the order they became known.
 func (e *Engine) Nodes() []NodeInfo {
 	infos := []NodeInfo{{
-		ID: e.cfg.ID, ProtocolVersion: ProtocolVersion, Instance: e.cfg.Instance, LinkState: peerIDs(e.peers),
-		NextHop: "(self)", Address: "amqp:/_topo/" + Area + "/" + e.cfg.ID, Cost: -1, LastTopoChange: e.lastChange,
+		ID: e.cfg.ID, ProtocolVersion: protocolVersion, Instance: e.cfg.Instance, LinkState: peerIDs(e.peers),
+		NextHop: "(self)", Address: "amqp:/_topo/" + defaultArea + "/" + e.cfg.ID, Cost: -1, LastTopoChange: e.lastChange,
 	}}
 	for _, n := range e.nodes {
 		info := NodeInfo{
 			ID: n.id, Index: n.index, ProtocolVersion: n.version, Instance: n.instance, LinkState: peerIDs(n.peers),
-			Origins: n.route.Origins, Address: "amqp:/_topo/" + Area + "/" + n.id, Cost: -1,
+			Origins: n.route.Origins, Address: "amqp:/_topo/" + defaultArea + "/" + n.id, Cost: -1,
 			NextHop: n.route.NextHop, RouterLink: n.route.Link,
 		}
 		if ra := n.currentRA(); ra != nil {
@@ -344,7 +344,7 @@ func peerIDs(peers []Peer) []string {
 // originIDs returns the sorted ids of a set of valid origins, without this router.
 func (e *Engine) originIDs(s Set) []string {
 	ids := make([]string, 0, s.Len())
-	s.Each(func(i int) {
+	s.each(func(i int) {
 		if i > 0 {
 			ids = append(ids, e.byIndex[i].id)
 		}

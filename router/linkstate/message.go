@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// ProtocolVersion is the version that this router speaks. Messages of later versions are ignored
+// protocolVersion is the version that this router speaks. Messages of later versions are ignored
 // (IR 2.5).
-const ProtocolVersion = 1
+const protocolVersion = 1
 
-// Area is the only area (IR 2.2).
-const Area = "0"
+// defaultArea is the only area (IR 2.2).
+const defaultArea = "0"
 
 // The opcodes, values of the application property "opcode" (IR 2.3).
 const (

@@ -89,7 +89,7 @@ func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	}
 	a := l.entries[key]
 	if a == nil || !a.present {
-		e.logf(ModuleMA, Debug, "Became Local Dest: %s", key)
+		e.logf(moduleMA, Debug, "Became Local Dest: %s", key)
 	}
 	if a == nil {
 		a = &localAddr{key: key, number: l.nextNumber()}
@@ -110,7 +110,7 @@ func (l *localAddresses) remove(key string, e *Engine) {
 	if a == nil || !a.present {
 		return
 	}
-	e.logf(ModuleMA, Debug, "No Longer Local Dest: %s", key)
+	e.logf(moduleMA, Debug, "No Longer Local Dest: %s", key)
 	a.present = false
 	if !a.announced {
 		a.pending = 0 // cancel the pending addition
@@ -143,8 +143,8 @@ func (l *localAddresses) flush(e *Engine) bool {
 		l.seq++
 		m.MobileSeq = l.seq
 		e.emit(Send{Scope: ToAllMobile, Message: m})
-		if e.enabled(ModuleMA, Debug) {
-			e.logf(ModuleMA, Debug, "New mobile sequence: mobile_seq=%d, addrs_added=%d, addrs_deleted=%d, fanout=%d",
+		if e.enabled(moduleMA, Debug) {
+			e.logf(moduleMA, Debug, "New mobile sequence: mobile_seq=%d, addrs_added=%d, addrs_deleted=%d, fanout=%d",
 				l.seq, len(m.Add), len(m.Delete), e.fanout())
 		}
 		m = nil
@@ -155,7 +155,7 @@ func (l *localAddresses) flush(e *Engine) bool {
 		}
 		if m == nil {
 			size = len(p.addr.key) + 8
-			m = &MAU{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area,
+			m = &MAU{Process: e.cfg.Process, ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea,
 				Treatments: []Treatment{}, Add: []string{}, Delete: []string{}}
 		}
 		p.addr.pending = 0
@@ -203,13 +203,13 @@ func (e *Engine) fanout() int {
 func (e *Engine) marReceived(m *MAR) {
 	n := e.byID[m.ID]
 	if n == nil {
-		e.logf(ModuleMA, Error, "Received MAR from an unknown router with router id %s", m.ID)
+		e.logf(moduleMA, Error, "Received MAR from an unknown router with router id %s", m.ID)
 		return
 	}
 	if !e.mobileCompatible(n, m, m.Version) {
 		return
 	}
-	e.logf(ModuleMA, Debug, "Received MAR from %s, have_seq=%d", n.id, m.HaveSeq)
+	e.logf(moduleMA, Debug, "Received MAR from %s, have_seq=%d", n.id, m.HaveSeq)
 	if m.HaveSeq >= e.local.seq {
 		return
 	}
@@ -220,24 +220,24 @@ func (e *Engine) marReceived(m *MAR) {
 		}
 	}
 	slices.SortFunc(known, func(a, b *localAddr) int { return a.number - b.number })
-	u := &MAU{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, MobileSeq: e.local.seq,
+	u := &MAU{Process: e.cfg.Process, ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea, MobileSeq: e.local.seq,
 		Exist: make([]string, len(known)), Treatments: make([]Treatment, len(known))}
 	for i, a := range known {
 		u.Exist[i], u.Treatments[i] = a.key, a.treatment
 	}
 	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: u})
-	e.logf(ModuleMA, Debug, "Sent MAU to requestor: mobile_seq=%d", e.local.seq)
+	e.logf(moduleMA, Debug, "Sent MAU to requestor: mobile_seq=%d", e.local.seq)
 }
 
 // mobileCompatible reports whether this router supports the protocol version of the message m from
 // n. It logs a warning the first time that n uses a newer one.
 func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
-	if version <= ProtocolVersion {
+	if version <= protocolVersion {
 		return true
 	}
 	if !n.versionLogged {
 		n.versionLogged = true
-		e.logf(ModuleMA, Warning, "Received %s at protocol version %d from %s.  Ignoring.", m.Opcode(), version, n.id)
+		e.logf(moduleMA, Warning, "Received %s at protocol version %d from %s.  Ignoring.", m.Opcode(), version, n.id)
 	}
 	return false
 }
@@ -250,7 +250,7 @@ func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 func (e *Engine) mauReceived(m *MAU) {
 	n := e.byID[m.ID]
 	if n == nil {
-		e.logf(ModuleMA, Error, "Received MAU from an unknown router with router id %s", m.ID)
+		e.logf(moduleMA, Error, "Received MAU from an unknown router with router id %s", m.ID)
 		return
 	}
 	if !e.mobileCompatible(n, m, m.Version) {
@@ -258,7 +258,7 @@ func (e *Engine) mauReceived(m *MAU) {
 	}
 	absolute := m.Exist != nil
 	if m.Malformed || (absolute && (m.Add != nil || m.Delete != nil)) || (!absolute && (m.Add == nil || m.Delete == nil)) {
-		e.logf(ModuleMA, Error, "Received malformed MAU from %s", n.id)
+		e.logf(moduleMA, Error, "Received malformed MAU from %s", n.id)
 		return
 	}
 	current := n.currentRA()
@@ -288,7 +288,7 @@ func (e *Engine) mauReceived(m *MAU) {
 	if absolute {
 		form, keys = "absolute", m.Exist
 	}
-	e.logf(ModuleMA, Debug, "Received MAU (%s) from %s, mobile_seq=%d", form, n.id, m.MobileSeq)
+	e.logf(moduleMA, Debug, "Received MAU (%s) from %s, mobile_seq=%d", form, n.id, m.MobileSeq)
 
 	stays := make(map[string]struct{}, len(keys))
 	for i, key := range keys {
@@ -381,5 +381,5 @@ func (e *Engine) flushMobile(n *node) {
 		n.mobile = nil
 		e.emit(RemotesFlushed{n.id})
 	}
-	e.logf(ModuleRouter, Debug, "Remote destinations flushed from router %s", n.id)
+	e.logf(moduleRouter, Debug, "Remote destinations flushed from router %s", n.id)
 }

@@ -41,7 +41,7 @@ func (e *Engine) linkDown(id LinkID) {
 		return
 	}
 	delete(e.links, id)
-	e.logf(ModuleLS, Debug, "Link to Neighbor Router Lost - link_tag=%d", id)
+	e.logf(moduleLS, Debug, "Link to Neighbor Router Lost - link_tag=%d", id)
 	n := l.node
 	if n == nil {
 		return
@@ -87,7 +87,7 @@ func (e *Engine) tickHello() {
 	e.heard = slices.DeleteFunc(e.heard, func(h heardRouter) bool {
 		old := e.now.Sub(h.at) > e.cfg.HelloMaxAge
 		if old {
-			e.logf(ModuleHello, Trace, "HELLO peer expired: %s", h.id)
+			e.logf(moduleHello, Trace, "HELLO peer expired: %s", h.id)
 			for _, l := range e.links {
 				if l.acknowledged == h.id {
 					l.acknowledged = ""
@@ -114,9 +114,9 @@ func (e *Engine) sendHelloOn(on LinkID) {
 	for i, h := range e.heard {
 		seen[i] = h.id
 	}
-	m := &Hello{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, Seen: seen}
+	m := &Hello{ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea, Instance: e.cfg.Instance, Seen: seen}
 	e.emit(Send{Scope: ToNeighbours, Link: on, Message: m})
-	e.logf(ModuleHello, Trace, "SENT: %s", m)
+	e.logf(moduleHello, Trace, "SENT: %s", m)
 }
 
 // detectClone counts a HELLO with this router's own id and instance, and reports whether it comes
@@ -144,7 +144,7 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if m.ID == e.cfg.ID {
 		if !e.dupReported && (m.Instance != e.cfg.Instance || e.detectClone(id)) {
 			e.dupReported = true
-			e.logf(ModuleHello, Critical, "Detected Neighbor Router with a Duplicate ID - %s", m.ID)
+			e.logf(moduleHello, Critical, "Detected Neighbor Router with a Duplicate ID - %s", m.ID)
 			e.emit(Duplicate{m.ID, 0, id})
 		}
 		return
@@ -234,11 +234,11 @@ func (e *Engine) chooseLink(n *node) {
 	i := slices.IndexFunc(e.peers, func(p Peer) bool { return p.ID == n.id })
 	peers := slices.Clone(e.peers)
 	if best == nil {
-		e.logf(ModuleRouter, Trace, "Node %s link removed", n.id)
-		e.logf(ModuleRouter, Notice, "Lost the connection to neighbour router %s", n.id)
+		e.logf(moduleRouter, Trace, "Node %s link removed", n.id)
+		e.logf(moduleRouter, Notice, "Lost the connection to neighbour router %s", n.id)
 		e.setOwnPeers(slices.Delete(peers, i, i+1))
 	} else {
-		e.logf(ModuleRouter, Trace, "Node %s link set: link_id=%d (removed next hop)", n.id, best.id)
+		e.logf(moduleRouter, Trace, "Node %s link set: link_id=%d (removed next hop)", n.id, best.id)
 		n.needLSR = true
 		switch {
 		case i < 0:

@@ -109,7 +109,7 @@ func (e *Engine) ensureNode(id string) *node {
 	e.nodes = append(e.nodes, n)
 	e.paths.add(index, id)
 	e.emit(RouterAdded{id, index})
-	e.logf(ModuleRouter, Trace, "Node %s created: maskbit=%d", id, index)
+	e.logf(moduleRouter, Trace, "Node %s created: maskbit=%d", id, index)
 	return n
 }
 
@@ -125,7 +125,7 @@ func (e *Engine) removeNode(n *node) {
 	e.byIndex[n.index] = nil
 	e.paths.remove(n.index)
 	e.emit(RouterRemoved{n.id, n.index})
-	e.logf(ModuleRouter, Trace, "Node %s deleted", n.id)
+	e.logf(moduleRouter, Trace, "Node %s deleted", n.id)
 }
 
 // duplicateReturns is how often a previous instance must reappear to count as a second router. A
@@ -147,7 +147,7 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 	n.instance, n.version = instance, version
 	e.discardState(n)
 	if n.formerReturns < duplicateReturns {
-		e.logf(ModuleRouter, Info, "Detected Restart of Router Node %s", n.id)
+		e.logf(moduleRouter, Info, "Detected Restart of Router Node %s", n.id)
 	} else {
 		e.reportDuplicate(n, n.formerVia, n.via)
 	}
@@ -195,7 +195,7 @@ func (e *Engine) checkRival(n *node, m *LSU) {
 		n.raLSSeq, n.raMobileSeq, n.via = ra.LSSeq, ra.MobileSeq, ra.via
 	}
 	n.needMAR = true
-	e.logf(ModuleRouter, Info, "Router Node %s answers with instance %d, not %d", n.id, n.instance, n.formerInstance)
+	e.logf(moduleRouter, Info, "Router Node %s answers with instance %d, not %d", n.id, n.instance, n.formerInstance)
 }
 
 // reportDuplicate reports, once, that two routers have the id of n, and the links on which they
@@ -203,7 +203,7 @@ func (e *Engine) checkRival(n *node, m *LSU) {
 func (e *Engine) reportDuplicate(n *node, one, other LinkID) {
 	if n.formerReturns <= duplicateReturns {
 		n.formerReturns = duplicateReturns + 1
-		e.logf(ModuleRouter, Critical, "Two routers have the id %s: neither is reachable until each has a unique id", n.id)
+		e.logf(moduleRouter, Critical, "Two routers have the id %s: neither is reachable until each has a unique id", n.id)
 		e.emit(Duplicate{n.id, one, other})
 	}
 }
@@ -341,10 +341,10 @@ func (e *Engine) lsrReceived(m *LSR) {
 
 func (e *Engine) sendLSU(n *node) {
 	n.owedLSU = false
-	u := &LSU{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq,
-		LinkState: LinkState{ID: e.cfg.ID, Area: Area, LSSeq: e.lsSeq, Peers: e.advertisedPeers()}}
+	u := &LSU{ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea, Instance: e.cfg.Instance, LSSeq: e.lsSeq,
+		LinkState: LinkState{ID: e.cfg.ID, Area: defaultArea, LSSeq: e.lsSeq, Peers: e.advertisedPeers()}}
 	e.emit(Send{Scope: ToRouter, Router: n.id, Message: u})
-	e.logf(ModuleLS, Trace, "SENT: %s", u)
+	e.logf(moduleLS, Trace, "SENT: %s", u)
 }
 
 // lsuReceived stores the link state of an LSU if it is newer than the stored link state (IR 2.9).

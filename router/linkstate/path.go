@@ -91,7 +91,7 @@ func (p *paths) remove(index int) {
 		p.stale = true // the index may be reused before the trees are updated
 	}
 	owned := make([]bool, len(p.ids))
-	p.transit[index].Each(func(d int) { p.flipOrigin(d, index, owned) })
+	p.transit[index].each(func(d int) { p.flipOrigin(d, index, owned) })
 	p.ids[index] = ""
 	p.trees[index] = tree{}
 	p.origins[index] = nil
@@ -425,7 +425,7 @@ func (p *paths) updateTransit(o int, owned []bool) {
 		if w < len(was) {
 			then = was[w]
 		}
-		Set{now ^ then}.Each(func(i int) { p.flipOrigin(w<<6+i, o, owned) })
+		Set{now ^ then}.each(func(i int) { p.flipOrigin(w<<6+i, o, owned) })
 	}
 }
 

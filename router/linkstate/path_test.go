@@ -142,7 +142,7 @@ func (w *world) routes() (map[string]string, int) {
 			continue
 		}
 		var from []string
-		w.p.origins[i].Each(func(o int) {
+		w.p.origins[i].each(func(o int) {
 			if o > 0 {
 				from = append(from, w.p.ids[o])
 			}

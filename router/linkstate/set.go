@@ -11,8 +11,8 @@ func (s Set) Has(i int) bool {
 	return i>>6 < len(s) && s[i>>6]&(1<<(i&63)) != 0
 }
 
-// Each calls f with every index in s, lowest first.
-func (s Set) Each(f func(i int)) {
+// each calls f with every index in s, lowest first.
+func (s Set) each(f func(i int)) {
 	for w, word := range s {
 		for ; word != 0; word &= word - 1 {
 			f(w<<6 + bits.TrailingZeros64(word))

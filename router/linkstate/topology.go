@@ -47,8 +47,8 @@ func (e *Engine) commitChanges() (advertise bool) {
 	if e.ownChanged {
 		e.ownChanged, advertise = false, true
 		e.lsSeq++
-		if e.enabled(ModuleLS, Trace) {
-			e.logf(ModuleLS, Trace, "Local Link State: %s", LinkState{e.cfg.ID, Area, e.lsSeq, e.peers})
+		if e.enabled(moduleLS, Trace) {
+			e.logf(moduleLS, Trace, "Local Link State: %s", LinkState{e.cfg.ID, defaultArea, e.lsSeq, e.peers})
 		}
 	}
 	e.computePaths()
@@ -67,7 +67,7 @@ func (e *Engine) computePaths() bool {
 	e.lastChange = e.now
 	if !e.flux {
 		e.flux = true
-		e.logf(ModuleRouter, Trace, "Entered Router Flux Mode")
+		e.logf(moduleRouter, Trace, "Entered Router Flux Mode")
 	}
 	e.paths.update()
 	e.copyPathsToNodes()
@@ -92,22 +92,22 @@ func (e *Engine) copyPathsToNodes() {
 		if hop != n.nextHop {
 			n.nextHop = hop
 			if hop == nil {
-				e.logf(ModuleRouter, Trace, "Node %s next hop removed", n.id)
+				e.logf(moduleRouter, Trace, "Node %s next hop removed", n.id)
 			} else {
-				e.logf(ModuleRouter, Trace, "Node %s next hop set: %s", n.id, hop.id)
+				e.logf(moduleRouter, Trace, "Node %s next hop set: %s", n.id, hop.id)
 			}
 		}
 		n.hops = int(e.paths.hops[n.index])
 		n.inbound = int(e.paths.trees[n.index].prev[0])
 		if o := e.paths.origins[n.index]; !sameSet(o, n.origins) {
 			n.origins = o
-			if e.enabled(ModuleRouter, Trace) {
-				e.logf(ModuleRouter, Trace, "Node %s valid origins: %s", n.id, idList(e.originIDs(o)))
+			if e.enabled(moduleRouter, Trace) {
+				e.logf(moduleRouter, Trace, "Node %s valid origins: %s", n.id, idList(e.originIDs(o)))
 			}
 		}
 		if cost := e.paths.trees[0].dist[n.index]; cost != n.cost {
 			n.cost = cost
-			e.logf(ModuleRouter, Trace, "Node %s cost: %d", n.id, cost)
+			e.logf(moduleRouter, Trace, "Node %s cost: %d", n.id, cost)
 		}
 	}
 	e.logPaths()
@@ -117,7 +117,7 @@ func (e *Engine) copyPathsToNodes() {
 // networks larger than 1.19 supports. The line with the reachable routers and their costs, which
 // log readers look for, is at level info when it has changed (CFG G15).
 func (e *Engine) logPaths() {
-	if !e.enabled(ModuleLS, Info) {
+	if !e.enabled(moduleLS, Info) {
 		return
 	}
 	var reached []*node
@@ -142,13 +142,13 @@ func (e *Engine) logPaths() {
 		level = Info
 	}
 	e.loggedCosts = costs
-	e.logf(ModuleLS, level, "%s", costs)
-	if !e.enabled(ModuleLS, Debug) {
+	e.logf(moduleLS, level, "%s", costs)
+	if !e.enabled(moduleLS, Debug) {
 		return
 	}
-	e.logf(ModuleLS, Debug, "%s", text("next hops", len(reached), func(n *node) string { return quote(e.byIndex[e.paths.firstHop[n.index]].id) }))
-	e.logf(ModuleLS, Debug, "%s", text("valid origins", origins, func(n *node) string { return idList(e.originIDs(n.origins)) }))
-	e.logf(ModuleLS, Debug, "Computed radius: %d", e.radius)
+	e.logf(moduleLS, Debug, "%s", text("next hops", len(reached), func(n *node) string { return quote(e.byIndex[e.paths.firstHop[n.index]].id) }))
+	e.logf(moduleLS, Debug, "%s", text("valid origins", origins, func(n *node) string { return idList(e.originIDs(n.origins)) }))
+	e.logf(moduleLS, Debug, "Computed radius: %d", e.radius)
 }
 
 // reportRoutes emits RoutesChanged if the radius or any routes differ from those last reported. It
@@ -237,7 +237,7 @@ func (e *Engine) inFlux() bool {
 	}
 	if e.flux {
 		e.flux = false
-		e.logf(ModuleRouter, Trace, "Exited Router Flux Mode")
+		e.logf(moduleRouter, Trace, "Exited Router Flux Mode")
 	}
 	return false
 }

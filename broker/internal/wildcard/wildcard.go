@@ -13,8 +13,8 @@ import (
 	"qdrouter/internal/base/termindex"
 )
 
-// MaxWords is the length of the longest name that an [Index] can look up.
-const MaxWords = 63
+// maxWords is the length of the longest name that an [Index] can look up.
+const maxWords = 63
 
 // An Index finds the items whose wildcard patterns match a name, without testing every pattern. The
 // zero value is empty.
@@ -76,7 +76,7 @@ func (x *Index[T]) Add(p address.Pattern, item T) (remove func()) {
 	}
 }
 
-// Find appends to found the items whose patterns match a name of at most [MaxWords], once each.
+// Find appends to found the items whose patterns match a name of at most maxWords, once each.
 // tested is the number of patterns that it has compared.
 func (x *Index[T]) Find(found []T, name string) (_ []T, tested int) {
 	texts := address.Pattern(name).Tokens()

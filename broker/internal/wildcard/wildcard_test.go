@@ -31,7 +31,7 @@ func TestIndexAgreesWithAddressPatterns(t *testing.T) {
 		if random.IntN(10) > 0 {
 			continue
 		}
-		name := text([]int{6, MaxWords}[random.IntN(2)], "a", "b", "d", "*", "#")
+		name := text([]int{6, maxWords}[random.IntN(2)], "a", "b", "d", "*", "#")
 		var want []string
 		for p := range removers {
 			var one address.Patterns[bool]

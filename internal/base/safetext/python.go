@@ -28,7 +28,7 @@ func PythonQuote(s string) string {
 		case unicode.IsPrint(r) && !Invisible(r):
 			b.WriteRune(r)
 		default:
-			b.WriteString(EscapeRune(r))
+			b.WriteString(escapeRune(r))
 		}
 	}
 	b.WriteRune(quote)

@@ -51,7 +51,7 @@ func escape(s, keep string) string {
 		case !Invisible(r) || strings.ContainsRune(keep, r):
 			continue
 		}
-		b = append(append(b, s[copied:i]...), EscapeRune(r)...)
+		b = append(append(b, s[copied:i]...), escapeRune(r)...)
 		copied = i + size
 	}
 	if b == nil {
@@ -60,8 +60,8 @@ func escape(s, keep string) string {
 	return string(b) + s[copied:]
 }
 
-// EscapeRune returns the shortest of \xNN, \uNNNN and \UNNNNNNNN for r.
-func EscapeRune(r rune) string {
+// escapeRune returns the shortest of \xNN, \uNNNN and \UNNNNNNNN for r.
+func escapeRune(r rune) string {
 	switch {
 	case r <= 0xff:
 		return fmt.Sprintf(`\x%02x`, r)

@@ -24,9 +24,9 @@ func SyncDir(dir string) error {
 	return errors.Join(Sync(d), d.Close())
 }
 
-// Reserve gives f disk space for the bytes from start to end, without changing its length. It fails on file systems that cannot
+// reserveSpace gives f disk space for the bytes from start to end, without changing its length. It fails on file systems that cannot
 // preallocate.
-func Reserve(f *os.File, start, end int64) error {
+func reserveSpace(f *os.File, start, end int64) error {
 	return retryInterrupted(func() error { return reserve(f, start, end) })
 }
 

@@ -82,8 +82,8 @@ func (p *Peer) Send(channel uint16, performatives ...amqp.Performative) {
 	p.Write(b)
 }
 
-// Fill reads until Buf has at least n bytes.
-func (p *Peer) Fill(n int, deadline time.Time) error {
+// fill reads until Buf has at least n bytes.
+func (p *Peer) fill(n int, deadline time.Time) error {
 	for len(p.Buf) < n {
 		_ = p.Conn.SetReadDeadline(deadline)
 		b := make([]byte, 65536)
@@ -99,7 +99,7 @@ func (p *Peer) Fill(n int, deadline time.Time) error {
 // ExpectHeader consumes a protocol header, which must equal want.
 func (p *Peer) ExpectHeader(want amqp.ProtocolHeader) {
 	p.T.Helper()
-	if err := p.Fill(len(want), time.Now().Add(p.Timeout)); err != nil {
+	if err := p.fill(len(want), time.Now().Add(p.Timeout)); err != nil {
 		p.T.Fatalf("waiting for the header %q: %v, have %q", want[:], err, p.Buf)
 	}
 	if got := p.Buf[:len(want)]; !bytes.Equal(got, want[:]) {
@@ -110,14 +110,14 @@ func (p *Peer) ExpectHeader(want amqp.ProtocolHeader) {
 
 // Read reads the next frame from the socket. It does not look at Pending.
 func (p *Peer) Read(deadline time.Time) (f Frame, err error) {
-	if err := p.Fill(8, deadline); err != nil {
+	if err := p.fill(8, deadline); err != nil {
 		return f, err
 	}
 	hdr, _, err := amqp.ParseFrameHeader(p.Buf, p.maxFrameSize)
 	if err != nil {
 		return f, err
 	}
-	if err := p.Fill(int(hdr.Size), deadline); err != nil {
+	if err := p.fill(int(hdr.Size), deadline); err != nil {
 		return f, err
 	}
 	encoded := slices.Clone(p.Buf[:hdr.Size])

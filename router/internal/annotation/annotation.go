@@ -17,13 +17,13 @@ const (
 	KeyTo      = "x-opt-qd.to"
 	KeyIngress = "x-opt-qd.ingress"
 	KeyTrace   = "x-opt-qd.trace"
-	KeyClass   = "x-opt-qd.class"
+	keyClass   = "x-opt-qd.class"
 
 	// Qpid Dispatch 1.19 does not know the following keys, and forwards them as user annotations.
 	KeyExchanges = "x-opt-qd.exchanges" // the number of exchanges passed
-	KeyRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
-	KeyWithheld  = "x-opt-qd.withheld"  // the permissions that the requester lacks
-	KeyUplink    = "x-opt-qd.uplink"    // the mark by which an edge router recognizes its own multicast (EDGE 3.11)
+	keyRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
+	keyWithheld  = "x-opt-qd.withheld"  // the permissions that the requester lacks
+	keyUplink    = "x-opt-qd.uplink"    // the mark by which an edge router recognizes its own multicast (EDGE 3.11)
 )
 
 // A Section is the parsed message-annotations section of a message: the user's entries and the
@@ -106,12 +106,12 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 			}
 		case KeyStream:
 			n.Stream = true
-		case KeyRequester:
+		case keyRequester:
 			n.Requester, _ = StringText(v)
-		case KeyWithheld:
+		case keyWithheld:
 			w, _ := v.Int()
 			n.Withheld |= uint8(w)
-		case KeyUplink:
+		case keyUplink:
 			n.Uplink, _ = v.Int()
 		case KeyExchanges:
 			if k, _ := v.Int(); k == Evaluated {
@@ -130,8 +130,8 @@ func isRouterKey(key []byte) bool {
 		return false
 	}
 	switch string(key) {
-	case KeyPhase, KeyStream, KeyTo, KeyIngress, KeyTrace, KeyClass, KeyExchanges,
-		KeyRequester, KeyWithheld, KeyUplink, keyPrefix:
+	case KeyPhase, KeyStream, KeyTo, KeyIngress, KeyTrace, keyClass, KeyExchanges,
+		keyRequester, keyWithheld, keyUplink, keyPrefix:
 		return true
 	}
 	return false
@@ -207,15 +207,15 @@ func (n *Section) AppendAnnotated(b, to []byte, phase byte, node string) []byte 
 		count++
 	}
 	if len(n.Requester) > 0 {
-		b = amqp.AppendString(amqp.AppendSymbol(b, KeyRequester), n.Requester)
+		b = amqp.AppendString(amqp.AppendSymbol(b, keyRequester), n.Requester)
 		count++
 	}
 	if n.Withheld != 0 {
-		b = amqp.AppendInt(amqp.AppendSymbol(b, KeyWithheld), int32(n.Withheld))
+		b = amqp.AppendInt(amqp.AppendSymbol(b, keyWithheld), int32(n.Withheld))
 		count++
 	}
 	if n.Uplink != 0 {
-		b = amqp.AppendLong(amqp.AppendSymbol(b, KeyUplink), n.Uplink)
+		b = amqp.AppendLong(amqp.AppendSymbol(b, keyUplink), n.Uplink)
 		count++
 	}
 	if phase != 0 {

@@ -196,7 +196,7 @@ func (p Product) encodeOutcome(state amqp.Raw) amqp.Raw {
 
 // takesAnnotation reports whether the broker may get an annotation in the outcome modified.
 func (p Product) takesAnnotation(key string, value any) bool {
-	if p.RoutesByCC && key == KeyCC {
+	if p.RoutesByCC && key == keyCC {
 		return false
 	}
 	switch value.(type) {

@@ -49,7 +49,7 @@ func TestStatesThatReachABroker(t *testing.T) {
 		{"no x- at RabbitMQ", rabbit, modified(entry("a", "b")), false, stateFailed},
 		{"null at RabbitMQ", rabbit, modified(entry("x-a", nil)), false, stateFailed},
 		{"float at RabbitMQ", rabbit, modified(entry("x-a", 1.5)), false, stateFailed},
-		{"x-cc", rabbit, modified(entry(KeyCC, amqp.List{"q"})), false, stateFailed},
+		{"x-cc", rabbit, modified(entry(keyCC, amqp.List{"q"})), false, stateFailed},
 		{"transaction", artemis, queuelink.State("t", amqp.StateAccepted), true, same},
 		{"unknown in a transaction", artemis, queuelink.State("t", unknown), true, queuelink.State("t", nil)},
 		{"unknown transaction", artemis, queuelink.State("u", amqp.StateAccepted), false, amqp.StateReleased},

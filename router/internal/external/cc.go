@@ -7,9 +7,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// KeyCC is the message annotation with further routing keys, to which RabbitMQ sends copies
+// keyCC is the message annotation with further routing keys, to which RabbitMQ sends copies
 // (SEC 12.5).
-const KeyCC = "x-cc"
+const keyCC = "x-cc"
 
 // MaxCC is how many routing keys of one message the router checks.
 const MaxCC = 64
@@ -50,7 +50,7 @@ func ReadCC(message []byte) (cc CC) {
 func (cc *CC) addKeys(annotations amqp.Raw) bool {
 	entries, err := amqp.IterMap(annotations)
 	for key, value, ok := entries.Next(); ok; key, value, ok = entries.Next() {
-		if name, _ := key.Text(); string(name) != KeyCC {
+		if name, _ := key.Text(); string(name) != keyCC {
 			continue
 		}
 		items, err := amqp.IterList(value)

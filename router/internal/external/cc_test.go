@@ -9,7 +9,7 @@ import (
 )
 
 func TestReadCC(t *testing.T) {
-	notes := func(v any) amqp.Raw { return described(amqp.CodeMessageAnnotations, entry(KeyCC, v)) }
+	notes := func(v any) amqp.Raw { return described(amqp.CodeMessageAnnotations, entry(keyCC, v)) }
 	cc, properties, body := notes(amqp.List{"a"}), described(amqp.CodeProperties, amqp.List{}), described(amqp.CodeValue, "x")
 	found, unreadable := CC{Keys: []string{"a"}, HasBody: true}, CC{Unreadable: true, HasBody: true}
 	for name, c := range map[string]struct {

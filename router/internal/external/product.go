@@ -25,7 +25,7 @@ type Product struct {
 	RevokesLate         bool // an outcome can overtake a flow that closely follows another (QUEUE 12.5)
 
 	IsBroker bool // the product is a known broker, whose connection needs a [Boundary] (SEC 12.1)
-	// RoutesByCC is set if the broker obeys [KeyCC]. At other products, no message field is known
+	// RoutesByCC is set if the broker obeys keyCC. At other products, no message field is known
 	// to route a message beyond the link's target (SEC 12.5).
 	RoutesByCC            bool
 	TransactsByConnection bool // a transaction outlives its coordinator link, and needs [HeldAcks] (SEC 12.8, 12.9)

@@ -15,7 +15,7 @@ func Browses(s *amqp.Source) bool { return s.DistributionMode == "copy" && !queu
 
 // The results of [Request].
 const (
-	Selecting = "a selector"
+	selecting = "a selector"
 	Browsing  = "browsing"
 )
 
@@ -25,7 +25,7 @@ func Request(s *amqp.Source) string {
 	switch {
 	case s == nil:
 	case selectorOf(s) != "":
-		return Selecting
+		return selecting
 	case Browses(s):
 		return Browsing
 	}
@@ -139,7 +139,7 @@ func CheckAnswer(asked, answer *amqp.Source) *amqp.Error {
 	switch {
 	case asked == nil:
 	case selectorOf(asked) != "" && selectorOf(answer) == "":
-		return unsupported(Selecting)
+		return unsupported(selecting)
 	case Browses(asked) && answer.DistributionMode != "copy":
 		return unsupported(Browsing)
 	}

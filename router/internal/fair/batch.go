@@ -4,8 +4,8 @@ import "time"
 
 // The limits of a Batch, in bytes.
 const (
-	MinBatch = 4 << 10
-	MaxBatch = 256 << 10
+	minBatch = 4 << 10
+	maxBatch = 256 << 10
 )
 
 // batchTime is how long the network should need for one batch.
@@ -34,7 +34,7 @@ func (b *Batch) Age(now int64) {
 }
 
 // Size returns the current limit, in bytes.
-func (b *Batch) Size() int { return max(b.size, MinBatch) }
+func (b *Batch) Size() int { return max(b.size, minBatch) }
 
 // Wrote adapts the size limit to a finished write. The limit shrinks if the write has waited long
 // for the socket, and otherwise grows by an eighth if the write has used at least half of it. Even a slow link's
@@ -45,6 +45,6 @@ func (b *Batch) Wrote(bytes int, waited time.Duration) {
 	case waited > batchTime:
 		b.size = min(b.size, int(time.Duration(bytes)*batchTime/waited))
 	case b.used:
-		b.size = min(b.Size()+b.Size()/8, MaxBatch)
+		b.size = min(b.Size()+b.Size()/8, maxBatch)
 	}
 }

@@ -133,8 +133,8 @@ func TestBatchFollowsTheNetwork(t *testing.T) {
 		waited time.Duration
 		want   int
 	}{
-		{100, 0, MinBatch}, {MinBatch, 0, 4608}, {4608, time.Millisecond, 5184}, {100, 0, 5184},
-		{10_000, 4 * time.Millisecond, 5000}, {16 << 10, time.Second, MinBatch},
+		{100, 0, minBatch}, {minBatch, 0, 4608}, {4608, time.Millisecond, 5184}, {100, 0, 5184},
+		{10_000, 4 * time.Millisecond, 5000}, {16 << 10, time.Second, minBatch},
 	} {
 		b.Wrote(step.bytes, step.waited)
 		if b.Size() != step.want {
@@ -145,7 +145,7 @@ func TestBatchFollowsTheNetwork(t *testing.T) {
 
 // RT F90. The socket of a slow link takes the first bytes of a burst without a wait, like that of a fast link.
 func TestBatchGrowsLittleWhileTheSocketFills(t *testing.T) {
-	for taken, most := range map[int]int{32 << 10: 10 << 10, 128 << 10: 24 << 10, 4 << 20: MaxBatch} {
+	for taken, most := range map[int]int{32 << 10: 10 << 10, 128 << 10: 24 << 10, 4 << 20: maxBatch} {
 		var b Batch
 		for written := 0; written < taken; b.Wrote(b.Size(), 0) {
 			written += b.Size()

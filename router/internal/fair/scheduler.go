@@ -84,7 +84,7 @@ func (s *Scheduler[F, L]) Wait(e *Entry[F, L], head Head[F]) {
 	if e.Waits() && e.head.Arrival == head.Arrival && e.head.Mixed == head.Mixed {
 		return
 	}
-	s.Remove(e)
+	s.remove(e)
 	scan := s.noteFlow(head.Flow.Began())
 	if scan {
 		for _, other := range slices.Collect(s.All) {
@@ -102,7 +102,7 @@ func (h *Head[F]) isLeft() bool { return h.Destination != "" && h.Flow.Ended() !
 // place moves a link into the group of waiting links for the flow of its next delivery. An ended
 // flow and its possible successors are grouped by destination instead, which keeps their order.
 func (s *Scheduler[F, L]) place(e *Entry[F, L]) {
-	s.Remove(e)
+	s.remove(e)
 	key, began := route[F]{flow: e.head.Flow}, e.head.Flow.Began()
 	e.left = e.head.isLeft()
 	if common := (route[F]{destination: e.head.Destination}); common.destination != "" {
@@ -152,8 +152,8 @@ func (s *Scheduler[F, L]) shareOf(key route[F]) (f *share[F, L]) {
 	return f
 }
 
-// Remove ends a link's wait, if it waits.
-func (s *Scheduler[F, L]) Remove(e *Entry[F, L]) {
+// remove ends a link's wait, if it waits.
+func (s *Scheduler[F, L]) remove(e *Entry[F, L]) {
 	f := e.share
 	if f == nil {
 		return
@@ -181,7 +181,7 @@ func (s *Scheduler[F, L]) BeginTurn() L {
 	if f.mixedTurn {
 		e = f.mixed[0]
 	}
-	s.Remove(e)
+	s.remove(e)
 	e.head = Head[F]{}
 	return e.Link
 }

@@ -201,7 +201,7 @@ func TestFateOfAMessageWithoutALink(t *testing.T) {
 			}
 			w.link.ended, w.link.loss = true, c.loss
 			if c.refused {
-				w.Refuse(Expired("q"))
+				w.Refuse(expired("q"))
 			}
 			result := w.Resend(false, 1+int64(c.after), w)
 			if got := w.outcomes["m"]; got != want || (result.Expiry != 0) != (want == "") {
@@ -325,7 +325,7 @@ func TestWaitingMessageIsReviewedAfterAChange(t *testing.T) {
 	}{
 		"none":    {change: func(*world) {}, online: true, stays: true},
 		"outage":  {change: func(*world) {}},
-		"refusal": {change: func(w *world) { w.Refuse(Expired("q")) }, online: true},
+		"refusal": {change: func(w *world) { w.Refuse(expired("q")) }, online: true},
 		"no copy": {change: func(w *world) { w.client.DropCopies() }, online: true},
 		"shards":  {change: func(w *world) { w.UseShards([]directory.Shard{{Key: 1}, {Key: 2}}) }, online: true},
 	} {

@@ -115,8 +115,8 @@ var (
 	stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 )
 
-// Expired returns the refusal of a message that has waited too long for a queue.
-func Expired(queue string) *amqp.Error {
+// expired returns the refusal of a message that has waited too long for a queue.
+func expired(queue string) *amqp.Error {
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
 		"the message was not stored: the queue or topic %q has been unavailable for %v", queue, timing.SendPatience)}
 }
@@ -306,7 +306,7 @@ func (p *pass) checkDeadline(k *Message) {
 	case p.hasNoDeadline(k):
 		k.heldSince = 0
 	case p.hasExpired(k):
-		p.refuse(k, Expired(p.sender.Queue))
+		p.refuse(k, expired(p.sender.Queue))
 	}
 }
 

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// MinRun is the number of messages that a shard may deliver to a busy consumer although another
+	// minRun is the number of messages that a shard may deliver to a busy consumer although another
 	// shard waits.
-	MinRun = 100
-	// Unlimited is the allowance of a shard that may use all the consumer's credit.
-	Unlimited = math.MaxUint32
+	minRun = 100
+	// unlimited is the allowance of a shard that may use all the consumer's credit.
+	unlimited = math.MaxUint32
 	// FirstAcknowledgementWait is how long other shards wait for a consumer that may not be
 	// transacted at all.
 	FirstAcknowledgementWait = 3 * time.Second
@@ -67,11 +67,11 @@ func (t *Turn) Allowance(shard string, pending int) uint32 {
 	case shard != t.current:
 		return 1
 	case !t.IsAwaited():
-		return Unlimited
+		return unlimited
 	case pending == 0:
 		return 0
-	case t.run < MinRun || t.batch == 0:
-		return Unlimited
+	case t.run < minRun || t.batch == 0:
+		return unlimited
 	}
 	return uint32((t.batch - pending%t.batch) % t.batch)
 }

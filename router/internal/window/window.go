@@ -14,7 +14,7 @@ import (
 // The limits of one window.
 const (
 	MaxMessages = 16_000
-	MaxBytes    = 16 << 20
+	maxBytes    = 16 << 20
 )
 
 const (
@@ -147,7 +147,7 @@ func (w *Window) approach(wanted int64, p Path) {
 	if extra+int64(w.extra) > 0 {
 		extra = max(extra, (3*int64(w.Extra())+extra)/4)
 		free := p.Budget - p.Pool.Used() + w.Reserved()
-		extra = max(0, min(extra, MaxBytes/each-base, free/2/each)) // half is left to later senders
+		extra = max(0, min(extra, maxBytes/each-base, free/2/each)) // half is left to later senders
 		p.Pool.used.Add(extra*each - w.Reserved())
 	}
 	w.extra, w.each = uint32(extra), int32(each)

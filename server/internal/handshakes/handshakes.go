@@ -5,7 +5,7 @@
 // connection must wait for one: if it took the place of an earlier client, that client would return
 // and take another's, and no handshake would complete. But in a single queue, peers that hold their
 // places would lock out everyone behind them. So connections are parked by listener and host, which
-// take turns, and handshakes older than [Grace] are aborted for them.
+// take turns, and handshakes older than grace are aborted for them.
 package handshakes
 
 import (
@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// Grace is the age at which a handshake is overdue. TLS, SASL and the open take three seconds
+	// grace is the age at which a handshake is overdue. TLS, SASL and the open take three seconds
 	// by satellite.
-	Grace = 5 * time.Second
+	grace = 5 * time.Second
 
 	// crowdedFor is how long a listener counts as crowded once it has no parked connection.
 	crowdedFor = 10 * time.Second
@@ -28,7 +28,7 @@ const (
 // The reasons for which a parked connection is dropped.
 var (
 	ErrTooMany = errors.New("too many connections wait to start their handshake")
-	ErrTimeout = errors.New("the handshake timeout passed while the connection waited behind other handshakes")
+	errTimeout = errors.New("the handshake timeout passed while the connection waited behind other handshakes")
 )
 
 // A Conn is an accepted connection, until its handshake ends. A Table never calls its functions,
@@ -126,13 +126,13 @@ func (t *Table) Next(now time.Time) (action func(), wait time.Duration) {
 	if t.parked == 0 {
 		return nil, 0
 	}
-	wait = Grace
+	wait = grace
 	for i, l := range t.turns {
 		oldest := l.parked.Front().Value.(*Conn)
 		left := oldest.since.Add(l.Timeout).Sub(now)
 		if left <= 0 {
 			t.unpark(oldest, now)
-			return func() { oldest.Drop(ErrTimeout) }, 0
+			return func() { oldest.Drop(errTimeout) }, 0
 		}
 		if t.places < t.limit || t.hasOwnPlace(l) {
 			t.turns = append(slices.Delete(t.turns, i, i+1), l)
@@ -151,7 +151,7 @@ func (t *Table) Next(now time.Time) (action func(), wait time.Duration) {
 		return nil, wait // the aborted handshakes will free places
 	}
 	c := t.started[exempt]
-	if left := c.since.Add(Grace).Sub(now); left > 0 {
+	if left := c.since.Add(grace).Sub(now); left > 0 {
 		return nil, min(wait, left)
 	}
 	c.state, t.started = aborted, without(t.started, c)

@@ -188,7 +188,7 @@ func TestLongestStackLosesItsOldest(t *testing.T) {
 // An aborted handshake counts against maxConnections until it has ended, so it keeps its place.
 func TestParkedConnectionWaitsForTheAbortedOneOrTimesOut(t *testing.T) {
 	var got []string
-	l, start := &Listener{Timeout: Grace + time.Second}, time.Now()
+	l, start := &Listener{Timeout: grace + time.Second}, time.Now()
 	table, park := full(l, &Conn{Abort: func() { got = append(got, "abort") }}, start)
 	park(&Conn{Drop: func(why error) { got = append(got, why.Error()) }}, "10.0.0.1", 1)
 	now := start
@@ -198,7 +198,7 @@ func TestParkedConnectionWaitsForTheAbortedOneOrTimesOut(t *testing.T) {
 			got = append(got, now.Sub(start).String())
 		}
 	}
-	if want := []string{"abort", "5s", ErrTimeout.Error(), "6s"}; !slices.Equal(got, want) {
+	if want := []string{"abort", "5s", errTimeout.Error(), "6s"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

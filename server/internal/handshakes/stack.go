@@ -9,7 +9,7 @@ import (
 
 // recent is how long a parked connection counts as recent: slightly more than Grace, within which
 // most handshakes end or are evicted.
-const recent = Grace + time.Second
+const recent = grace + time.Second
 
 // A stack has the parked connections of one host at one listener. It is never empty.
 type stack struct {

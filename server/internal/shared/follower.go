@@ -9,18 +9,18 @@ import (
 )
 
 const (
-	// AskInterval is the time between a source's answer and the next request. With two sources, an
+	// askInterval is the time between a source's answer and the next request. With two sources, an
 	// unchanged text then costs a follower about 1 MB a day.
-	AskInterval = 2 * time.Minute
-	// SilenceLimit is the time without an answer after which a source is listed as a problem.
-	SilenceLimit = 30 * time.Second
+	askInterval = 2 * time.Minute
+	// silenceLimit is the time without an answer after which a source is listed as a problem.
+	silenceLimit = 30 * time.Second
 )
 
 var (
 	// retry has the pauses between unanswered requests. They do not grow while the follower has no text.
 	retry = timing.Backoff{First: time.Second, Max: 30 * time.Second}
 	// refetch has the pauses between fetches. They are longer, because a text may take long on a slow link.
-	refetch = timing.Backoff{First: 5 * time.Second, Max: AskInterval}
+	refetch = timing.Backoff{First: 5 * time.Second, Max: askInterval}
 )
 
 // A Follower decides when a router asks its sources, and which text it takes.
@@ -112,7 +112,7 @@ func (f *Follower) Heard(r *Reply, now time.Time) {
 		if s.silentFor(now) >= refetch.First { // a fetch was probably lost in the same outage
 			f.allowFetch()
 		}
-		s.offered, s.silentSince, s.pause, s.askAt = r.Version, time.Time{}, 0, now.Add(AskInterval)
+		s.offered, s.silentSince, s.pause, s.askAt = r.Version, time.Time{}, 0, now.Add(askInterval)
 		if r.Announcement {
 			s.askAt = now
 		}

@@ -14,8 +14,8 @@ import (
 
 // Size limits of the messages, which include the annotations of the routers on the path.
 const (
-	MaxRequestSize = 16 << 10
-	MaxReplySize   = config.MaxSharedSize + 64<<10
+	maxRequestSize = 16 << 10
+	maxReplySize   = config.MaxSharedSize + 64<<10
 )
 
 // A Request asks a source for its version.
@@ -63,7 +63,7 @@ const maxFieldSize = 600
 // DecodeRequest returns nil unless message is a request whose reply goes to a router. A client
 // therefore cannot get the text through a router of Qpid Dispatch, which would pass its request on.
 func DecodeRequest(message []byte) *Request {
-	replyTo, body := decode(message, MaxRequestSize)
+	replyTo, body := decode(message, maxRequestSize)
 	q := &Request{ReplyTo: replyTo, ID: field[string](body, "id"), WantsText: field[bool](body, "wantsText")}
 	if q.ID == "" || len(q.ID)+len(q.ReplyTo) > maxFieldSize || !access.IsConfigurationOfOne(q.ReplyTo) {
 		return nil
@@ -76,7 +76,7 @@ func DecodeReply(message []byte, id string) *Reply {
 	if !bytes.Contains(message, []byte(id)) { // other messages are not worth decoding
 		return nil
 	}
-	_, body := decode(message, MaxReplySize)
+	_, body := decode(message, maxReplySize)
 	r := &Reply{ID: field[string](body, "id"), Source: field[string](body, "source"),
 		Version:      Version{field[int64](body, "serial"), field[string](body, "digest")},
 		Announcement: field[bool](body, "announcement"), Name: field[string](body, "name"), Packed: field[[]byte](body, "text")}

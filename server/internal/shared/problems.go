@@ -23,10 +23,10 @@ func (f *Follower) Problems(id string, now time.Time) (all []problem.Problem) {
 	for _, s := range f.sources {
 		const remedy = "give every source the same shared file, with a higher serial than any router has, and reload them"
 		switch {
-		case s.silentFor(now) >= SilenceLimit, s.offered.Serial == 0 && f.held.Serial == 0:
+		case s.silentFor(now) >= silenceLimit, s.offered.Serial == 0 && f.held.Serial == 0:
 			silent = append(silent, s.id)
 		case s.offered.Serial == 0 || s.offered == f.held:
-		case f.Wants(s.offered) && now.Sub(cmp.Or(f.fetchingSince, now)) >= SilenceLimit:
+		case f.Wants(s.offered) && now.Sub(cmp.Or(f.fetchingSince, now)) >= silenceLimit:
 			add(problem.Warning, id+" behind", "check whether the path from the source is congested",
 				"Router %s has asked %s for serial %d of the shared file, which has not arrived, and %s", id, s.id, s.offered.Serial, f.describeHeld())
 		case s.offered.Serial < f.held.Serial:

@@ -108,7 +108,7 @@ func TestProblemsOfAFollower(t *testing.T) {
 			}
 		}
 		var got []string
-		for _, p := range f.Problems("me", start.Add(SilenceLimit)) {
+		for _, p := range f.Problems("me", start.Add(silenceLimit)) {
 			got = append(got, fmt.Sprint(p.Severity, " ", p.Subject))
 		}
 		if strings.Join(got, ", ") != c.want {
@@ -156,7 +156,7 @@ func TestSourceDoesNotRepeatATextAtOnce(t *testing.T) {
 
 func TestSourceIsBounded(t *testing.T) {
 	var s Source[int]
-	s.Publish(version(1), TextRate/4)
+	s.Publish(version(1), textRate/4)
 	for i := range MaxFollowers + 10 {
 		for range 2 {
 			s.Asked(fmt.Sprint(i), i, true, start)

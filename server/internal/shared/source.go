@@ -7,11 +7,11 @@ const (
 	// text only at its next request.
 	MaxFollowers = 50_000
 	// forgetAfter is how long a source remembers a follower's request.
-	forgetAfter      = 3 * AskInterval
+	forgetAfter      = 3 * askInterval
 	announceInterval = 5 * time.Second
-	// TextRate bounds the bytes of texts that a source sends in a second, so that a large fleet does
+	// textRate bounds the bytes of texts that a source sends in a second, so that a large fleet does
 	// not fill its message memory.
-	TextRate = 4 << 20
+	textRate = 4 << 20
 )
 
 // A Source decides what a router sends to the followers of its shared file. Path is the caller's
@@ -21,7 +21,7 @@ type Source[Path any] struct {
 	size      int // of a message with the text
 	followers map[string]*followerState[Path]
 	waiting   []*followerState[Path] // for the text, oldest first
-	paidUntil time.Time              // the time by which TextRate allows the texts that were sent
+	paidUntil time.Time              // the time by which textRate allows the texts that were sent
 	sweepAt   time.Time              // when followers is next searched for those to forget or to notify
 }
 
@@ -85,7 +85,7 @@ func (s *Source[Path]) Due(now time.Time) (due []Answer[Path]) {
 	for len(s.waiting) > 0 && s.paidUntil.Before(now.Add(time.Second)) {
 		f := s.waiting[0]
 		f.waits, f.sent, f.sentAt, s.waiting = false, s.version, now, s.waiting[1:]
-		s.paidUntil = s.paidUntil.Add(time.Duration(s.size) * time.Second / TextRate)
+		s.paidUntil = s.paidUntil.Add(time.Duration(s.size) * time.Second / textRate)
 		due = append(due, Answer[Path]{To: f.path, WithText: true})
 	}
 	if now.Before(s.sweepAt) {

@@ -10,24 +10,24 @@ import (
 
 // The tolerances for times. Counts have none, unless they measure the length of an outage.
 const (
-	// PauseTolerance is by how much the longest pause may grow.
-	PauseTolerance = 300 * time.Millisecond
-	// OutageTolerance is how much longer each stop of a router may make an address unreachable. A plain or multicast address stores nothing,
+	// pauseTolerance is by how much the longest pause may grow.
+	pauseTolerance = 300 * time.Millisecond
+	// outageTolerance is how much longer each stop of a router may make an address unreachable. A plain or multicast address stores nothing,
 	// so its lost messages and failed sends are those that were sent in that time.
-	OutageTolerance = 120 * time.Millisecond
+	outageTolerance = 120 * time.Millisecond
 )
 
-// MostDays is how many days each program runs before a figure that stays worse is a regression. If both programs are the same, luck keeps
+// mostDays is how many days each program runs before a figure that stays worse is a regression. If both programs are the same, luck keeps
 // one figure worse for that long in at most one of 184,756 comparisons.
-const MostDays = 10
+const mostDays = 10
 
 // tolerance returns by how much a figure may grow.
 func (f Figure) tolerance() int {
 	switch {
-	case f.Measure == LongestPause:
-		return int(PauseTolerance.Milliseconds())
-	case !f.Flow.Stored && (f.Measure == Lost || f.Measure == FailedSends):
-		return f.Step.stops * f.Step.streams * int(OutageTolerance/sendInterval)
+	case f.Measure == longestPause:
+		return int(pauseTolerance.Milliseconds())
+	case !f.Flow.Stored && (f.Measure == lost || f.Measure == failedSends):
+		return f.Step.stops * f.Step.streams * int(outageTolerance/sendInterval)
 	}
 	return 0
 }
@@ -48,7 +48,7 @@ func (r Regression) String() string {
 // The tolerance applies to the medians. Luck never excuses the loss of a stored message, unless such messages were lost before too.
 func (r Regression) isWorse() bool {
 	worstBefore := slices.Max(r.Before)
-	if r.Flow.Stored && r.Measure == Lost && worstBefore == 0 {
+	if r.Flow.Stored && r.Measure == lost && worstBefore == 0 {
 		return slices.Max(r.After) > 0
 	}
 	return slices.Min(r.After) > worstBefore && median(r.After) > median(r.Before)+r.tolerance()
@@ -56,15 +56,15 @@ func (r Regression) isWorse() bool {
 
 func median(values []int) int { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
-// WholeDay takes the place of the name of a day's last step.
-const WholeDay = ""
+// wholeDay takes the place of the name of a day's last step.
+const wholeDay = ""
 
 // Compare returns the figures that a change has made worse. Each call of runDays runs one day before the change and one
 // after it. While a figure looks worse, Compare repeats the day up to that figure's step, because an earlier step may be the cause.
 func Compare(runDays func(last string) (before, after Result)) (worse []Regression) {
 	var before, after []Result
-	last, lastOrder := WholeDay, math.MaxInt
-	for range MostDays {
+	last, lastOrder := wholeDay, math.MaxInt
+	for range mostDays {
 		b, a := runDays(last)
 		before = append(before, b)
 		after = append(after, a)

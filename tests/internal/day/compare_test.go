@@ -6,8 +6,8 @@ import (
 )
 
 func TestCompare(t *testing.T) {
-	const outage = 2 * 3 * int(OutageTolerance/sendInterval) // the step has two stops and three streams
-	pause := int(PauseTolerance.Milliseconds())
+	const outage = 2 * 3 * int(outageTolerance/sendInterval) // the step has two stops and three streams
+	pause := int(pauseTolerance.Milliseconds())
 	for _, tt := range []struct {
 		name          string
 		figure        Figure
@@ -15,21 +15,21 @@ func TestCompare(t *testing.T) {
 		worse         bool
 		days          int
 	}{
-		{"equal", Figure{crash, Queues, "", Repeats}, []int{2}, []int{2}, false, 1},
-		{"better", Figure{crash, Queues, "", Lost}, []int{2}, []int{0}, false, 1},
-		{"one more on every day", Figure{crash, Queues, "", Repeats}, []int{2}, []int{3}, true, MostDays},
-		{"a new kind of harm", Figure{calm, Transactions, "", FailedCommits}, []int{0}, []int{1}, true, MostDays},
-		{"bad luck after the change", Figure{crash, Queues, "", Repeats}, []int{0}, []int{1, 1, 0}, false, 3},
-		{"good luck before the change", Figure{crash, Queues, "", Repeats}, []int{0, 1}, []int{1}, false, 2},
-		{"a stored message is lost on one day", Figure{crash, Topics, "", Lost}, []int{0}, []int{1, 0}, true, MostDays},
-		{"stored messages were lost before too", Figure{crash, Topics, "", Lost}, []int{0, 1}, []int{2, 1}, false, 2},
-		{"a pause within the tolerance", Figure{crash, Queues, "", LongestPause}, []int{900}, []int{900 + pause}, false, 1},
-		{"a longer pause", Figure{crash, Queues, "", LongestPause}, []int{900}, []int{901 + pause}, true, MostDays},
-		{"an outage within the tolerance", Figure{crash, Multicast, "", Lost}, []int{5}, []int{5 + outage}, false, 1},
-		{"a longer outage", Figure{crash, Plain, "", FailedSends}, []int{5}, []int{6 + outage}, true, MostDays},
-		{"one long outage before the change", Figure{crash, Multicast, "", Lost}, []int{5, 5, 5 + outage, 5}, []int{6 + outage}, true, MostDays},
-		{"no tolerance without a stop", Figure{calm, Multicast, "", Lost}, []int{0}, []int{1}, true, MostDays},
-		{"no tolerance for a queue's sends", Figure{crash, Queues, "", FailedSends}, []int{0}, []int{1}, true, MostDays},
+		{"equal", Figure{crash, queues, "", repeats}, []int{2}, []int{2}, false, 1},
+		{"better", Figure{crash, queues, "", lost}, []int{2}, []int{0}, false, 1},
+		{"one more on every day", Figure{crash, queues, "", repeats}, []int{2}, []int{3}, true, mostDays},
+		{"a new kind of harm", Figure{calm, transactions, "", failedCommits}, []int{0}, []int{1}, true, mostDays},
+		{"bad luck after the change", Figure{crash, queues, "", repeats}, []int{0}, []int{1, 1, 0}, false, 3},
+		{"good luck before the change", Figure{crash, queues, "", repeats}, []int{0, 1}, []int{1}, false, 2},
+		{"a stored message is lost on one day", Figure{crash, topics, "", lost}, []int{0}, []int{1, 0}, true, mostDays},
+		{"stored messages were lost before too", Figure{crash, topics, "", lost}, []int{0, 1}, []int{2, 1}, false, 2},
+		{"a pause within the tolerance", Figure{crash, queues, "", longestPause}, []int{900}, []int{900 + pause}, false, 1},
+		{"a longer pause", Figure{crash, queues, "", longestPause}, []int{900}, []int{901 + pause}, true, mostDays},
+		{"an outage within the tolerance", Figure{crash, multicast, "", lost}, []int{5}, []int{5 + outage}, false, 1},
+		{"a longer outage", Figure{crash, plain, "", failedSends}, []int{5}, []int{6 + outage}, true, mostDays},
+		{"one long outage before the change", Figure{crash, multicast, "", lost}, []int{5, 5, 5 + outage, 5}, []int{6 + outage}, true, mostDays},
+		{"no tolerance without a stop", Figure{calm, multicast, "", lost}, []int{0}, []int{1}, true, mostDays},
+		{"no tolerance for a queue's sends", Figure{crash, queues, "", failedSends}, []int{0}, []int{1}, true, mostDays},
 	} {
 		days := 0
 		resultOf := func(values []int) Result {
@@ -54,13 +54,13 @@ func TestDayIsRepeatedUpToTheLastStepThatLooksWorse(t *testing.T) {
 		asked = append(asked, last)
 		switch len(asked) {
 		case 1:
-			return Result{}, Result{{calm, Queues, "", Repeats}: 1, {crash, Queues, "", Repeats}: 1}
+			return Result{}, Result{{calm, queues, "", repeats}: 1, {crash, queues, "", repeats}: 1}
 		case 2:
-			return Result{}, Result{{calm, Queues, "", Repeats}: 1}
+			return Result{}, Result{{calm, queues, "", repeats}: 1}
 		}
 		return Result{}, Result{}
 	})
-	if want := []string{WholeDay, crash.Name, calm.Name}; len(worse) > 0 || !slices.Equal(asked, want) {
+	if want := []string{wholeDay, crash.Name, calm.Name}; len(worse) > 0 || !slices.Equal(asked, want) {
 		t.Errorf("found %v in days that ended with %q, want nothing with %q", worse, asked, want)
 	}
 }

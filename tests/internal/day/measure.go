@@ -14,15 +14,15 @@ type Measure string
 
 // The measures. A message counts once for each consumer that should get it.
 const (
-	Lost            Measure = "lost"             // a send or its commit has succeeded, and the consumer never saw the message
-	Repeats         Measure = "repeats"          // a consumer has processed a message again
-	UnmarkedRepeats Measure = "unmarked repeats" // those of the repeats that were not marked as redelivered
-	Overtaken       Measure = "out of order"     // a consumer has first processed a message after a later one of its sender
-	FailedSends     Measure = "failed sends"
-	FailedCommits   Measure = "failed commits"
-	FalseRollbacks  Measure = "false rollbacks" // a message was stored or removed by a transaction that was reported as rolled back
-	Errors          Measure = "errors"          // an application had to connect again by itself
-	LongestPause    Measure = "longest pause"   // the longest time in which a consumer processed no new message, in milliseconds
+	lost            Measure = "lost"             // a send or its commit has succeeded, and the consumer never saw the message
+	repeats         Measure = "repeats"          // a consumer has processed a message again
+	unmarkedRepeats Measure = "unmarked repeats" // those of the repeats that were not marked as redelivered
+	overtaken       Measure = "out of order"     // a consumer has first processed a message after a later one of its sender
+	failedSends     Measure = "failed sends"
+	failedCommits   Measure = "failed commits"
+	falseRollbacks  Measure = "false rollbacks" // a message was stored or removed by a transaction that was reported as rolled back
+	errors          Measure = "errors"          // an application had to connect again by itself
+	longestPause    Measure = "longest pause"   // the longest time in which a consumer processed no new message, in milliseconds
 )
 
 // A Figure is one measure of one flow in one step of the day, for the applications at one tier of the deployment.
@@ -99,7 +99,7 @@ func (a account) count(m Measure, at time.Time) {
 	}
 }
 
-var measureOfFailure = map[string]Measure{failedSend: FailedSends, failedCommit: FailedCommits, failed: Errors}
+var measureOfFailure = map[string]Measure{failedSend: failedSends, failedCommit: failedCommits, failed: errors}
 
 func (a account) countFailures(name string) {
 	for _, e := range a.ledger[name] {
@@ -117,12 +117,12 @@ func (a account) countMissing(consumer string) {
 		wasReturned := !returnedAt[e.number].IsZero()
 		switch {
 		case e.kind == undone && (wasProcessed || wasReturned):
-			a.count(FalseRollbacks, e.at)
+			a.count(falseRollbacks, e.at)
 		case e.kind != sent || wasProcessed:
 		case wasReturned:
-			a.count(FalseRollbacks, returnedAt[e.number])
+			a.count(falseRollbacks, returnedAt[e.number])
 		default:
-			a.count(Lost, e.at)
+			a.count(lost, e.at)
 		}
 	}
 }
@@ -134,13 +134,13 @@ func (a account) countProcessing(consumer string) (progress []time.Time) {
 		switch {
 		case !e.isProcessing():
 		case seen[e.number]:
-			a.count(Repeats, e.at)
+			a.count(repeats, e.at)
 			if e.kind != marked {
-				a.count(UnmarkedRepeats, e.at)
+				a.count(unmarkedRepeats, e.at)
 			}
 		default:
 			if e.number < highest {
-				a.count(Overtaken, e.at)
+				a.count(overtaken, e.at)
 			}
 			seen[e.number] = true
 			highest = max(highest, e.number)
@@ -154,7 +154,7 @@ func (a account) countProcessing(consumer string) (progress []time.Time) {
 func (a account) measurePauses(progress []time.Time) {
 	for _, p := range a.periods {
 		within := slices.DeleteFunc(slices.Clone(progress), func(at time.Time) bool { return at.Before(p.start) || at.After(p.end) })
-		figure, previous := Figure{p.Step, a.flow, a.tier, LongestPause}, p.start
+		figure, previous := Figure{p.Step, a.flow, a.tier, longestPause}, p.start
 		for _, at := range append(within, p.end) {
 			a.result[figure] = max(a.result[figure], int(at.Sub(previous).Milliseconds()))
 			previous = at

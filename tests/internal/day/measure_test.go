@@ -18,30 +18,30 @@ func measureEvents(t *testing.T, events string, consumers ...string) Result {
 	if err := l.add(events); err != nil {
 		t.Fatal(err)
 	}
-	return measure(l, []stream{{flow: Queues, sender: "s", consumers: consumers}}, twoSteps)
+	return measure(l, []stream{{flow: queues, sender: "s", consumers: consumers}}, twoSteps)
 }
 
 func TestCounts(t *testing.T) {
-	in := func(s Step, m Measure) Figure { return Figure{s, Queues, "", m} }
+	in := func(s Step, m Measure) Figure { return Figure{s, queues, "", m} }
 	for _, tt := range []struct {
 		name, events string
 		want         Result
 	}{
 		{"no harm", "110:sent:s:1 111:got:c:1 120:sent:s:2 250:marked:c:2", Result{}},
-		{"a loss counts when it was sent", "110:sent:s:1 210:sent:s:2 220:sent:s:3", Result{in(calm, Lost): 1, in(crash, Lost): 2}},
+		{"a loss counts when it was sent", "110:sent:s:1 210:sent:s:2 220:sent:s:3", Result{in(calm, lost): 1, in(crash, lost): 2}},
 		{"the warm-up does not count", "90:sent:s:1 91:failed-send:s:0", Result{}},
-		{"the end counts for the last step", "110:sent:s:1 111:got:c:1 400:marked:c:1", Result{in(crash, Repeats): 1}},
-		{"an unmarked repeat", "110:sent:s:1 111:got:c:1 112:got:c:1", Result{in(calm, Repeats): 1, in(calm, UnmarkedRepeats): 1}},
-		{"two are overtaken", "110:got:c:3 111:got:c:1 112:got:c:2", Result{in(calm, Overtaken): 2}},
-		{"a repeat is not out of order", "110:got:c:1 111:got:c:2 112:marked:c:1", Result{in(calm, Repeats): 1}},
+		{"the end counts for the last step", "110:sent:s:1 111:got:c:1 400:marked:c:1", Result{in(crash, repeats): 1}},
+		{"an unmarked repeat", "110:sent:s:1 111:got:c:1 112:got:c:1", Result{in(calm, repeats): 1, in(calm, unmarkedRepeats): 1}},
+		{"two are overtaken", "110:got:c:3 111:got:c:1 112:got:c:2", Result{in(calm, overtaken): 2}},
+		{"a repeat is not out of order", "110:got:c:1 111:got:c:2 112:marked:c:1", Result{in(calm, repeats): 1}},
 		{"failures", "110:failed-send:s:0 210:failed-commit:c:0 211:failed-commit:s:0 212:error:c:0",
-			Result{in(calm, FailedSends): 1, in(crash, FailedCommits): 2, in(crash, Errors): 1}},
+			Result{in(calm, failedSends): 1, in(crash, failedCommits): 2, in(crash, errors): 1}},
 		{"true rollbacks", "110:undone:s:1 120:sent:s:2 121:returned:c:2 122:marked:c:2", Result{}},
-		{"a rolled back send arrives", "110:undone:s:1 111:got:c:1", Result{in(calm, FalseRollbacks): 1}},
-		{"a rolled back receipt never returns", "110:sent:s:1 210:returned:c:1", Result{in(crash, FalseRollbacks): 1}},
+		{"a rolled back send arrives", "110:undone:s:1 111:got:c:1", Result{in(calm, falseRollbacks): 1}},
+		{"a rolled back receipt never returns", "110:sent:s:1 210:returned:c:1", Result{in(crash, falseRollbacks): 1}},
 	} {
 		got := measureEvents(t, tt.events, "c")
-		maps.DeleteFunc(got, func(f Figure, _ int) bool { return f.Measure == LongestPause })
+		maps.DeleteFunc(got, func(f Figure, _ int) bool { return f.Measure == longestPause })
 		if !maps.Equal(got, tt.want) {
 			t.Errorf("%s: got %v\nwant %v", tt.name, got, tt.want)
 		}
@@ -49,7 +49,7 @@ func TestCounts(t *testing.T) {
 }
 
 func TestEachConsumerMustGetACopy(t *testing.T) {
-	if got := measureEvents(t, "110:sent:s:1 111:got:c:1", "c", "d", "e")[Figure{calm, Queues, "", Lost}]; got != 2 {
+	if got := measureEvents(t, "110:sent:s:1 111:got:c:1", "c", "d", "e")[Figure{calm, queues, "", lost}]; got != 2 {
 		t.Errorf("%d messages are lost, want 2", got)
 	}
 }
@@ -59,10 +59,10 @@ func TestEachTierHasItsOwnFigures(t *testing.T) {
 	if err := l.add("110:sent:s:1 111:got:near:1 120:failed-send:s:0"); err != nil {
 		t.Fatal(err)
 	}
-	s := stream{flow: Multicast, sender: "s", consumers: []string{"near", "far"}, tierOf: map[string]string{"s": "hubs", "near": "hubs", "far": "sites"}}
+	s := stream{flow: multicast, sender: "s", consumers: []string{"near", "far"}, tierOf: map[string]string{"s": "hubs", "near": "hubs", "far": "sites"}}
 	got := measure(l, []stream{s}, twoSteps)
-	maps.DeleteFunc(got, func(f Figure, _ int) bool { return f.Measure == LongestPause })
-	if want := (Result{{calm, Multicast, "hubs", FailedSends}: 1, {calm, Multicast, "sites", Lost}: 1}); !maps.Equal(got, want) {
+	maps.DeleteFunc(got, func(f Figure, _ int) bool { return f.Measure == longestPause })
+	if want := (Result{{calm, multicast, "hubs", failedSends}: 1, {calm, multicast, "sites", lost}: 1}); !maps.Equal(got, want) {
 		t.Errorf("got %v\nwant %v", got, want)
 	}
 }
@@ -78,7 +78,7 @@ func TestLongestPause(t *testing.T) {
 		{"a repeat ends no pause", "110:got:c:1 150:marked:c:1 190:got:c:2", [2]int{80, 100}},
 	} {
 		r := measureEvents(t, tt.events, "c")
-		if got := [2]int{r[Figure{calm, Queues, "", LongestPause}], r[Figure{crash, Queues, "", LongestPause}]}; got != tt.want {
+		if got := [2]int{r[Figure{calm, queues, "", longestPause}], r[Figure{crash, queues, "", longestPause}]}; got != tt.want {
 			t.Errorf("%s: the steps have pauses of %v ms, want %v", tt.name, got, tt.want)
 		}
 	}
