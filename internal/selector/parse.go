@@ -59,7 +59,7 @@ type parser struct {
 	names map[string]int // each identifier's index in s.identifiers
 }
 
-// Parse parses a selector. The error is an *Error.
+// Parse parses a selector. The error is a *syntaxError.
 func Parse(text string) (s *Selector, err error) {
 	p := &parser{text: text, s: &Selector{size: len(text), properties: map[string]int{}}, names: map[string]int{}}
 	if len(text) > maxLength {
