@@ -51,7 +51,7 @@ func (f *Follower) Problems(id string, now time.Time) (all []problem.Problem) {
 
 func (f *Follower) describeHeld() string {
 	if f.held.Serial == 0 {
-		return "has no copy"
+		return "has no usable copy"
 	}
 	return fmt.Sprintf("keeps serial %d", f.held.Serial)
 }
