@@ -9,7 +9,6 @@ import (
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
-	"qdrouter/tests/internal/testbed"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -38,7 +37,7 @@ func (r *run) recordPlacements(queue *history.Destination) {
 	found := 0
 	for _, n := range r.brokers {
 		for _, broker := range r.hosting.brokerNames() {
-			for _, stored := range testbed.WaitingMessages(n.running.Load().Broker(broker), r.fullName(queue.Name)) {
+			for _, stored := range WaitingMessages(n.running.Load().Broker(broker), r.fullName(queue.Name)) {
 				m, err := amqp.DecodeMessage(stored.Payload)
 				if err != nil {
 					r.Errorf("a message of %s: %v", queue.Name, err)
