@@ -17,7 +17,7 @@ func TestProblemsOfAStore(t *testing.T) {
 	}{
 		{Stats{Full: true}, problem.DiskFull, problem.Critical, "Broker b of router A is full"},
 		{Stats{Failed: errors.New("input/output error")}, problem.StoreFailed, problem.Critical, "Broker b of router A has failed: input/output error"},
-		{Stats{Damaged: 2}, problem.StoreDamaged, problem.Warning, "Broker b of router A has quarantined 2 messages"},
+		{Stats{Damaged: 2}, problem.StoreDamaged, problem.Critical, "Broker b of router A has quarantined 2 messages"},
 	} {
 		var got []problem.Problem
 		tt.stats.DetectProblems("b", "A", func(p problem.Problem) { got = append(got, p) })
