@@ -42,7 +42,7 @@ func TestDocumentsAreUpToDate(t *testing.T) {
 // An attribute has a row on its type's page, or that page names it and links to the page with the row.
 func TestEveryAttributeHasARow(t *testing.T) {
 	pages := referencePages()
-	reference := regexp.MustCompile(`(?m)^It also has these \[.*\]\((.*)#attributes\): (.*)$`)
+	reference := regexp.MustCompile(`(?m)^A \w+ also has these \[.*\]\((.*)#attributes\): (.*)$`)
 	for _, typ := range config.Types() {
 		page := pages["docs/reference/"+pageName(typ)]
 		for _, a := range typ.AllAttributes() {

@@ -252,7 +252,7 @@ qdrouterd --check validates the file without starting the router.`)
 			}
 		}
 		for _, s := range shared {
-			r.paragraph(fmt.Sprintf("It also has these settings of the section %s: %s.", s.origin.ShortName(), strings.Join(s.names(), ", ")))
+			r.paragraph(fmt.Sprintf("The section %s also has these settings of the section %s: %s.", t.ShortName(), s.origin.ShortName(), strings.Join(s.names(), ", ")))
 		}
 	}
 	seeAlso(r, "qdrouterd(8)", "qdmanage(8)")

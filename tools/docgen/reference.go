@@ -106,10 +106,10 @@ func entityPage(t *config.EntityType) string {
 			a.Name, typeText(a), defaultText(a), yesNo(a.Required || a.Name == "name" && config.NameRequired(t)), yesNo(a.Create), liveChange(t, a), escapeCell(describeAttribute(a))+deprecationNote(a))
 	}
 	for _, s := range shared {
-		fmt.Fprintf(&b, "\nIt also has these [settings of a %s](%s#attributes): `%s`.\n", s.origin.ShortName(), pageName(s.origin), strings.Join(s.names(), "`, `"))
+		fmt.Fprintf(&b, "\nA %s also has these [settings of a %s](%s#attributes): `%s`.\n", t.ShortName(), s.origin.ShortName(), pageName(s.origin), strings.Join(s.names(), "`, `"))
 	}
 	if shared != nil && !t.Allows("UPDATE") {
-		b.WriteString("\nHere, the live change of all those settings is *recreate*.\n")
+		b.WriteString("\nTo change any of these settings, delete the template and create it again.\n")
 	}
 	b.WriteString(`
 *at CREATE*: the attribute may be set when the entity is created. *live change*: *yes* means by UPDATE; *recreate* means by
