@@ -49,6 +49,9 @@ func TestNeighbourOfAnUnsupportedReleaseIsRefused(t *testing.T) {
 				if (why != nil) != want || p.c.hasOpened() == want || (want && !strings.HasSuffix(why.Told.Description, release.UpgradeStep)) {
 					t.Errorf("%s, role %v, incoming %v: the refusal is %v, want one with the upgrade step: %v", peer.name, role, incoming, why, want)
 				}
+				if isDispatch := !peer.refused && role != RoleNormal && peer.offered == nil; p.c.remote.Load().dispatch != isDispatch {
+					t.Errorf("%s, role %v, incoming %v: want the treatment of Dispatch: %v", peer.name, role, incoming, isDispatch)
+				}
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package router
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"qdrouter/amqp"
@@ -19,11 +18,6 @@ const (
 	maxDrainTrip    = 2 * time.Second
 	maxDrainPeriods = 3 // after this many periods, a drain is answered even if messages keep arriving
 )
-
-// isDispatch reports whether a peer router's open frame identifies it as Qpid Dispatch.
-func (p *remotePeer) isDispatch() bool {
-	return !p.lists && strings.HasPrefix(p.text("version"), "1.")
-}
 
 func (l *link) leadsToDispatch() bool { return l.conn.remote.Load().dispatch }
 

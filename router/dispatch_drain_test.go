@@ -16,10 +16,9 @@ func TestDrainEndsBesideDispatch(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g, client, container := routed(t)
 				c := []*peer{client, container}[i].c
-				older := *c.remote.Load()
-				older.properties = amqp.Map{{Key: amqp.Symbol("version"), Value: "1.19.0"}}
-				older.dispatch = older.isDispatch()
-				c.remote.Store(&older)
+				remote := *c.remote.Load()
+				remote.dispatch = true
+				c.remote.Store(&remote)
 
 				near, far := routedReceiver(t, client, container, 0)
 				near.l.Draining = true
