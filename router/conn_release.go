@@ -2,7 +2,6 @@ package router
 
 import (
 	"fmt"
-	"regexp"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/base/release"
@@ -11,16 +10,13 @@ import (
 // A neighbour is either a qdrouter with all of routerCapabilities, or Qpid Dispatch with none of
 // them. A qdrouter before release.OldestPeer would be a third kind, and is refused (QUEUE 2.4).
 
-// unnumberedVersion matches the versions that releases 0.1.0 and 0.2.0 state in their open: a commit,
-// Go's pseudo-version of one, or "dev". Nothing else there tells them from Qpid Dispatch.
-var unnumberedVersion = regexp.MustCompile(`^(dev|[0-9a-f]{7,40}(-dirty)?|v0\.0\.0-.*)$`)
-
 // predatesOldestPeer reports whether the open o of a peer router is that of an unsupported release.
+// Only the version tells 0.1.0 and 0.2.0, which offer no lists, from Qpid Dispatch.
 func (p *remotePeer) predatesOldestPeer(o *amqp.Open) bool {
 	if o.OfferedCapabilities.HasSymbol(capSites) {
 		return false
 	}
-	return o.OfferedCapabilities.HasSymbol(capLists) || (p.text("product") == productName && unnumberedVersion.MatchString(p.text("version")))
+	return o.OfferedCapabilities.HasSymbol(capLists) || (p.text("product") == productName && release.IsEarlierVersion(p.text("version")))
 }
 
 // text returns a string property of the peer's open, or "".
