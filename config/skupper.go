@@ -17,7 +17,7 @@ var (
 	}
 	skupperLogModules = []string{"FLOW_LOG", "ADDRESS_WATCH", "HTTP1_OBSERVER", "HTTP2_OBSERVER", "HTTP2_DECODER"}
 
-	skupperRoles = map[any]string{
+	skupperRoles = map[string]string{
 		"inter-edge":    "an edge router can connect only to interior routers; use role 'edge'",
 		"inter-network": "all connected routers form one network; use role 'inter-router'",
 	}
@@ -55,8 +55,8 @@ func (t *translator) stripSkupper(s *section) bool {
 		if a := s.take("proxyProfile"); a != nil {
 			refuse(a.line, a.name, noProxies)
 		}
-		if a := s.get("role"); a != nil && skupperRoles[a.value] != "" {
-			refuse(a.line, a.name, skupperRoles[a.value])
+		if a := s.get("role"); a != nil && skupperRoles[fmt.Sprint(a.value)] != "" {
+			refuse(a.line, a.name, skupperRoles[fmt.Sprint(a.value)])
 			s.take(a.name)
 		}
 	}
