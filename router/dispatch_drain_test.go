@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 )
 
 // IR 9.10.
@@ -61,5 +62,24 @@ func TestDrainEndsBesideDispatch(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// 1.19 reports a peer's properties in its table of connections, and writes a key without a value for anything but a string or an integer
+// other than 0. No client can then decode that table.
+func TestDispatchCanReportOurProperties(t *testing.T) {
+	g := newRig(t, nil)
+	g.r.StartJoin(nil, true, time.Hour)
+	g.r.DescribeBroker("b1", directory.Header{ID: "store"}, true)
+	g.run()
+	v, _ := g.r.openProperties(&ConnOptions{ID: 1, Role: RoleInterRouter, Cost: 2}).Value()
+	if _, ok := v.(amqp.Map).Get(capLists); !ok {
+		t.Fatalf("the properties %v lack %s", v, capLists)
+	}
+	for _, p := range v.(amqp.Map) {
+		_, isText := p.Value.(string)
+		if n, _ := p.Value.(int32); n == 0 && !isText {
+			t.Errorf("the property %s is %#v", p.Key, p.Value)
+		}
 	}
 }

@@ -303,7 +303,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			password, _, missing := e.Password()
 			options := o
 			if o.Role == router.RoleEdge && s.uplinkTargets() == 1 {
-				options.OpenProperties = append(slices.Clone(o.OpenProperties), amqp.MapEntry{Key: queuelink.SoleUplink, Value: true})
+				options.OpenProperties = append(slices.Clone(o.OpenProperties), amqp.MapEntry{Key: queuelink.SoleUplink, Value: int32(1)})
 			}
 			var err error
 			if options.OwnToken, err = connectorToken(e); err != nil {
