@@ -83,8 +83,11 @@ var leadingName = regexp.MustCompile(`^([\w-]+)[ \t]*([:=]?)[ \t]*`)
 // redactLine masks the secrets in a line of the file, and the value of an unknown attribute, so that
 // the line can appear in a message.
 func redactLine(line string) string {
-	if m := leadingName.FindStringSubmatch(line); m != nil && (safetext.IsSecretName(m[1]) || (m[2] != "" && !IsAttributeName(m[1]))) {
-		return m[0] + Mask
+	if m := leadingName.FindStringSubmatch(line); m != nil {
+		isUnknown := m[2] != "" && line != m[0]+"{" && !IsAttributeName(camelCase(m[1]))
+		if isUnknown || safetext.IsSecretName(m[1]) {
+			return m[0] + Mask
+		}
 	}
 	return safetext.Redact(secretLine.ReplaceAllString(line, "${1}"+Mask))
 }

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
+
+	"qdrouter/internal/base/spelling"
 )
 
 // Mask is shown in place of a secret.
@@ -84,13 +86,23 @@ func findPassword(s string) (start, end int, ok bool) {
 // maxName is the length of the longest text that IsSecretName considers to be a name.
 const maxName = 64
 
-// secretName matches the names of credentials in lower case, with the common slips in "password".
+// secretName matches the names of credentials in lower case.
 var secretName = regexp.MustCompile(`pas+w|passo|sword|(pass|pwd|pw|passphrase|secret|token|authorization)$`)
 
-// IsSecretName reports whether a property with this name probably holds a credential. A caller that
-// knows the valid names must also mask the values of all others.
+// IsSecretName reports whether a property with this name probably holds a credential. It tolerates
+// a misspelt "password" at the end, because a frame is traced before its request is refused. A caller
+// that knows the valid names must also mask the values of all others.
 func IsSecretName(name string) bool {
-	return len(name) <= maxName && name != "passwordFile" && secretName.MatchString(strings.ToLower(name))
+	if len(name) > maxName || name == "passwordFile" {
+		return false
+	}
+	const word, maxEdits = "password", 2
+	for n := len(word) - maxEdits; n <= min(len(name), len(word)+maxEdits); n++ {
+		if spelling.Within(maxEdits, name[len(name)-n:], []string{word}) != "" {
+			return true
+		}
+	}
+	return secretName.MatchString(strings.ToLower(name))
 }
 
 // IsURLName reports whether an attribute with this name holds a URL or a list of URLs.
