@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"qdrouter/internal/base/safetext"
@@ -28,7 +29,7 @@ func hostileNames() []string {
 		"~", "{a,b}", "&", "|", "(", ")", "%s", "%", "-", "--", "=", ",", ",=", "@", "x://u:p@h", "\x01", "\x03", "\x04", "\x15", "\x1b[2J", "\x7f",
 		"\u0085", "\u00a0", "\u202e", "\u2028", "\ufe0f", "é", "注", "\xff",
 	}
-	names := append(slices.Clone(parts), "--version", "jobs.c\"\"\t$(:>made)", "a\n\n", "a,=$(:>made)")
+	names := append(slices.Clone(parts), "--version", "Zürich:b/Aufträge", "ãÊÍ", "jobs.c\"\"\t$(:>made)", "a\n\n", "a,=$(:>made)")
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 150 {
 		name := ""
@@ -113,8 +114,8 @@ func TestSuggestedCommandsGiveBackTheName(t *testing.T) {
 	csv := routerView{opts: Options{CSV: true}}
 	for _, p := range all {
 		command, _, _ := strings.Cut(p.line, "   # ")
-		if strings.ContainsFunc(p.line, func(r rune) bool { return r < ' ' || r > '~' }) || csv.safeLine(safetext.RedactURLs(command)) != command {
-			t.Errorf("the command for %q is not printable ASCII, or escaping changes it: %q", p.name, p.line)
+		if strings.ContainsFunc(p.line, func(r rune) bool { return r < ' ' || (r > '~' && !unicode.In(r, unicode.L, unicode.M, unicode.N)) }) || csv.safeLine(safetext.RedactURLs(command)) != command {
+			t.Errorf("the command for %q has a character that is neither printable ASCII nor a letter, or escaping changes it: %q", p.name, p.line)
 		}
 		script += p.line + "\n"
 	}

@@ -6,8 +6,8 @@ import (
 )
 
 // A Command is a command line that is suggested to an operator. It is built from words, and a POSIX shell that reads its text passes
-// exactly these words to the program. The text is printable ASCII that the escaping and redaction of logs, terminals, CSV and the
-// console leave unchanged, so it may be part of a longer text. The zero value is no command.
+// exactly these words to the program. The escaping and redaction of logs, terminals, CSV and the console leave the text
+// unchanged, so it may be part of a longer text. The zero value is no command.
 type Command struct {
 	program string
 	args    string // quoted, each after a space
@@ -23,7 +23,7 @@ func NewCommand(program string, words ...string) Command {
 // Words returns c with further arguments.
 func (c Command) Words(words ...string) Command {
 	for _, word := range words {
-		if fragileText.MatchString(word) || RedactURLs(word) != word {
+		if !isQuotable(word) {
 			c.args, c.hasGap = c.args+" ...", true
 		} else {
 			c.args += " " + shellWord(word)
@@ -61,7 +61,15 @@ var (
 	// fragileText matches what quotes do not protect: a line editor takes bytes outside printable ASCII for keys, a browser
 	// collapses spaces, and CSV output marks a cell that resembles a formula.
 	fragileText = regexp.MustCompile(`[^ -~]|  |,(\W|$)`)
+	// ordinaryName matches a name in any script, without anything that a shell would interpret. It
+	// stays harmless if a line editor does not understand its letters.
+	ordinaryName = regexp.MustCompile(`^(\pL\pM*|[\pN_./:@+=-])+$`)
 )
+
+// isQuotable reports whether a word is safe to paste in single quotes.
+func isQuotable(word string) bool {
+	return (!fragileText.MatchString(word) || ordinaryName.MatchString(word)) && Escape(word) == word && RedactURLs(word) == word
+}
 
 // shellWord quotes a word for any POSIX shell.
 func shellWord(word string) string {
