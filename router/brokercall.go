@@ -144,6 +144,9 @@ func (co *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Li
 	if bl, _ := owner.(*brokerLink); bl.isPrivate() {
 		a.Name = privateLinkPrefix + RandomName()
 	}
+	if to.remote.Load().dispatch {
+		markUnanswered(a)
+	}
 	var chosen *session
 	link, err := (&Core{co}).attachInSession(to, func(lc *lockedConn) (_ *session, err error) {
 		if !lc.eng.CarriesWhole(a) {

@@ -1,0 +1,33 @@
+package router
+
+import "qdrouter/amqp"
+
+// Qpid Dispatch passes a broker link on by a link route. Until it has learned that route, as just
+// after its restart, it accepts the link itself, as one to an ordinary address that no broker serves.
+// It then answers with the termini of the request, whereas a broker answers only with the
+// capabilities that it supports (QUEUE 2.3).
+
+// capUnanswered is a terminus capability that no broker supports.
+const capUnanswered amqp.Symbol = "qd.unanswered"
+
+// markUnanswered adds capUnanswered to the terminus that names the node in the attach of a broker
+// link. It copies that terminus, which the caller may share.
+func markUnanswered(a *amqp.Attach) {
+	marked := func(capabilities amqp.Raw) amqp.Raw {
+		return amqp.AppendValue(nil, append(capabilities.Symbols(), capUnanswered))
+	}
+	if a.Role == amqp.RoleReceiver {
+		a.Source = new(*a.Source)
+		a.Source.Capabilities = marked(a.Source.Capabilities)
+	} else if a.Target != nil {
+		a.Target = new(*a.Target)
+		a.Target.Capabilities = marked(a.Target.Capabilities)
+	}
+}
+
+// endsAtDispatch reports whether the answer a to the attach of a broker link comes from a router of
+// Qpid Dispatch, instead of from the broker.
+func (l *Link) endsAtDispatch(a *amqp.Attach) bool {
+	return l.leadsToDispatch() && l.isBrokerLink() &&
+		((a.Source != nil && a.Source.Capabilities.HasSymbol(capUnanswered)) || (a.Target != nil && a.Target.Capabilities.HasSymbol(capUnanswered)))
+}
