@@ -3,8 +3,10 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
+	"qdrouter/internal/base/release"
 	"qdrouter/internal/problem"
 	"qdrouter/linkroute"
 	"qdrouter/router"
@@ -101,6 +103,10 @@ func (c *connector) detectProblems(router string, hasUplink bool, raise problem.
 	case c.toBroker:
 		peer = "broker"
 	}
-	raise(problem.ConnectorDown.New(severity, c.name, "Router %s has no connection to the %s at %s (connector %s): %s",
-		router, peer, c.hostPort, c.name, cmp.Or(why, "it has not answered yet")).From(since))
+	down := problem.ConnectorDown.New(severity, c.name, "Router %s has no connection to the %s at %s (connector %s): %s",
+		router, peer, c.hostPort, c.name, cmp.Or(why, "it has not answered yet")).From(since)
+	if strings.Contains(why, release.UpgradeStep) {
+		down.Remedy = problem.UpgradeRemedy
+	}
+	raise(down)
 }

@@ -101,3 +101,6 @@ func inLargestUnit(seconds int64, names [4]string) string {
 	}
 	return fmt.Sprint(seconds/units[i], names[i])
 }
+
+// UpgradeRemedy is the remedy for a connection to a router of an unsupported release, at either end.
+const UpgradeRemedy = "upgrade the router of the earlier release"

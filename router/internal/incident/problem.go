@@ -54,7 +54,7 @@ var obscureReasons = []struct{ part, meaning, remedy string }{
 	{"remote error: tls: bad certificate", "; the client has refused the router's certificate", chainRemedy},
 	// OpenSSL does not encrypt its alert, as TLS 1.3 requires.
 	{"SSL Failure: local error: tls: bad record MAC", "; the client has probably refused the router's certificate", chainRemedy},
-	{release.UpgradeStep, "", "upgrade the router of the earlier release"},
+	{release.UpgradeStep, "", problem.UpgradeRemedy},
 	{"wrong password", "", "if the client is yours, correct its settings, or the users file of this router"},
 	{problem.UnknownTokenKey, "",
 		"if the provider has a new signing key, update the jwksFile of the tokenIssuer, or check its jwksUrl; otherwise correct the client's token"},
