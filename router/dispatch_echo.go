@@ -25,9 +25,23 @@ func markUnanswered(a *amqp.Attach) {
 	}
 }
 
-// endsAtDispatch reports whether the answer a to the attach of a broker link comes from a router of
-// Qpid Dispatch, instead of from the broker.
-func (l *Link) endsAtDispatch(a *amqp.Attach) bool {
-	return l.leadsToDispatch() && l.isBrokerLink() &&
-		((a.Source != nil && a.Source.Capabilities.HasSymbol(capUnanswered)) || (a.Target != nil && a.Target.Capabilities.HasSymbol(capUnanswered)))
+// readAnswerViaDispatch corrects the answer a to the attach of a broker link, if it has come through
+// Qpid Dispatch. That router writes a terminus without an address in place of a refusal's null. ok is
+// false if the answer is that router's own.
+func (l *Link) readAnswerViaDispatch(a *amqp.Attach) (ok bool) {
+	if !l.leadsToDispatch() || !l.isBrokerLink() || l.isRefusal(a) {
+		return true
+	}
+	if l.in != nil {
+		ok = !a.Source.Capabilities.HasSymbol(capUnanswered)
+		if a.Source.Address.V == "" {
+			a.Source = nil
+		}
+	} else {
+		ok = !a.Target.Capabilities.HasSymbol(capUnanswered)
+		if a.Target.Address.V == "" {
+			a.Target = nil
+		}
+	}
+	return ok
 }

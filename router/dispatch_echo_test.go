@@ -1,21 +1,25 @@
 package router
 
 import (
+	"fmt"
 	"testing"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
-// QUEUE 2.3: a broker link that 1.19 has accepted itself would wait for ever, so it counts as having no route.
-func TestBrokerLinkThatEndsAtDispatchHasNoRoute(t *testing.T) {
+// QUEUE 2.3: a broker link that 1.19 has accepted itself would wait for ever, so it counts as having no route. A refusal
+// stays one, although 1.19 gives it termini.
+func TestAnswersToABrokerLinkThroughDispatch(t *testing.T) {
 	where := amqp.Some(queuelink.Address{Host: queuelink.NewHost("A", "b"), Queue: "q"}.String())
+	refusal := &amqp.Error{Condition: amqp.ErrCondNotFound}
 	for _, tt := range []struct {
 		name   string
 		answer func(asked *amqp.Attach) *amqp.Attach
 		want   *amqp.Error
 	}{
 		{"1.19", func(a *amqp.Attach) *amqp.Attach { return &amqp.Attach{Source: a.Source, Target: a.Target} }, errNoRoute},
+		{"a broker that refuses", func(*amqp.Attach) *amqp.Attach { return &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{}} }, refusal},
 		{"a queue", func(a *amqp.Attach) *amqp.Attach {
 			return &amqp.Attach{Source: queuelink.SourceInForce(a.Source), Target: queuelink.TargetInForce(a.Target)}
 		}, nil},
@@ -29,14 +33,18 @@ func TestBrokerLinkThatEndsAtDispatchHasNoRoute(t *testing.T) {
 		} {
 			g := newRig(t, longHelloMaxAge)
 			dispatch := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Role, cfg.ContainerID = RoleInterRouter, "D" })
-			dispatch.onAttach = func(e *end) { e.l.Attach(tt.answer(e.answer)) }
+			dispatch.onAttach = func(e *end) {
+				if e.l.Attach(tt.answer(e.answer)); tt.want == refusal {
+					e.l.Detach(true, refusal)
+				}
+			}
 			var failure *amqp.Error
 			attached := false
 			call := &brokerCall{attached: func(*amqp.Attach) { attached = true }, failed: func(e *amqp.Error) { failure = e }}
 			g.r.callCore(func(co *core) { failure = call.start(co, dispatch.c, new(session), a) })
 			g.run()
 			g.r.callCore(func(*core) {
-				if failure != tt.want || attached != (tt.want == nil) {
+				if fmt.Sprint(failure) != fmt.Sprint(tt.want) || attached != (tt.want == nil) {
 					t.Errorf("%s answers the role %v: attached: %v, the error is %v, want %v", tt.name, a.Role, attached, failure, tt.want)
 				}
 				call.Close()
