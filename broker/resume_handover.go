@@ -147,8 +147,8 @@ func (k *core) declareHandover() {
 }
 
 // isStaleHandover reports whether the record of the previous broker's in-memory messages is too old
-// to restore, because clients may since have been served without its messages. A leader of release
-// 0.2.0 or earlier neither restores nor deletes the record.
+// to restore, because clients may since have been served without its messages. A store that release
+// 0.2.0 has used in between still has the record.
 func (k *core) isStaleHandover(record *queue.Queue) bool {
 	if k.cluster != nil {
 		if previous, _ := k.cluster.Epochs(); record.Definition.Feed.Origin == strconv.FormatUint(previous, 10) {

@@ -9,7 +9,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// This file handles what other releases have stored, or must be able to read.
+// This file handles what earlier releases have stored, and what a cluster may store while it is upgraded.
 
 // A versionedStore is shared with cluster members that may lack the newest stored format.
 type versionedStore interface {

@@ -75,7 +75,7 @@ type Options struct {
 	SyncFault func() error
 	Clock     func() time.Time
 
-	oldestVersion int // replaces the constant, so that a test can have members of different versions
+	oldestVersion int // for tests: the oldest protocol version that the member accepts; 0 = the usual one
 
 	Store store.Options // options of the member's store; Interval, Indexed, Replica and CompactionTurn are ignored
 	Logf  func(format string, args ...any)

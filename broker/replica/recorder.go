@@ -159,9 +159,7 @@ func (r *Recorder) addDefinition(q *queue.Queue, d *queue.Definition, flags byte
 	if err != nil {
 		panic(err) // a definition has only strings and numbers
 	}
-	// Release 0.1.0 drops the fields of a definition that it does not know, and rejects an event of
-	// a later version, which deletes it at the source. An unknown kind of record is the one thing
-	// at which it stops and leaves the event there.
+	// The format of the events has a separate kind of record for definitions of version 3 and later.
 	kind := kindDefine
 	if d.Version() >= 3 {
 		kind = kindDefine3

@@ -45,7 +45,7 @@ const (
 	Create      Action = "create"      // create the temporary node, which ends with the link
 
 	// Withdraw deletes a durable subscription if only links of the same attach
-	// ([TopicClient.Attempt]) have used it. It is sent as Find with an Attempt.
+	// ([TopicClient.Attempt]) have used it. On the wire, it is Find with an Attempt.
 	Withdraw Action = "withdraw"
 )
 
