@@ -143,7 +143,7 @@ func (a *Attribute) toInteger(value any) (n int64, msg string) {
 	if text, ok := value.(string); ok {
 		return a.ParseInteger(text)
 	}
-	if f, ok := value.(float64); ok && !a.legacyErrors && f != 0 && math.Abs(f) < 1 {
+	if f, ok := value.(float64); ok && !a.dispatchErrors && f != 0 && math.Abs(f) < 1 {
 		return 0, fmt.Sprintf("'%v' is not a whole number", f)
 	}
 	return toInt(value)

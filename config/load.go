@@ -153,8 +153,8 @@ func btoi(b bool) int {
 func (l *loader) parseSections(file string, format Format, data []byte) (sections []*section, complete bool) {
 	text, decodeErr := textfile.DecodeUnicode(data) // CFG B11a
 	if e, ok := errors.AsType[*textfile.Error](decodeErr); ok {
-		legacy, _, _ := strings.Cut(e.Cause, ":")
-		l.addSyntaxErrors(file, &syntaxError{line: e.Line, text: legacy, plain: e.Advice()})
+		brief, _, _ := strings.Cut(e.Cause, ":")
+		l.addSyntaxErrors(file, &syntaxError{line: e.Line, text: brief, plain: e.Advice()})
 		return nil, false
 	}
 	complete = true

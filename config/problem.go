@@ -17,8 +17,8 @@ func (e *FileError) Error() string { return e.Path + ": " + e.Err.Error() }
 
 func (e *FileError) Unwrap() error { return e.Err }
 
-// Legacy returns the error in 1.19's wording.
-func (e *FileError) Legacy() string { return e.Text }
+// DispatchText returns the error in 1.19's wording.
+func (e *FileError) DispatchText() string { return e.Text }
 
 // A Problem is one error or warning about a configuration file.
 type Problem struct {
@@ -68,8 +68,8 @@ type LoadError struct {
 // Error returns a line for each problem.
 func (e *LoadError) Error() string { return errors.Join(e.Unwrap()...).Error() }
 
-// Legacy returns the first problem in 1.19's wording (CFG A19), which scripts match.
-func (e *LoadError) Legacy() string {
+// DispatchText returns the first problem in 1.19's wording (CFG A19), which scripts match.
+func (e *LoadError) DispatchText() string {
 	first := e.Problems[0]
 	if first.Kind == "" {
 		return "Exception: Cannot load configuration file " + e.Path + ": " + first.Text

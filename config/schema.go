@@ -55,7 +55,7 @@ type Attribute struct {
 	Counter         bool       // monotonic; qdstat --watch shows the increase
 	Description     string
 
-	legacyErrors bool // 1.19 has the attribute, so text that is not a number gets 1.19's error
+	dispatchErrors bool // 1.19 has the attribute, so text that is not a number gets 1.19's error
 }
 
 // CellFormat is how qdstat shows a value.
@@ -250,7 +250,7 @@ func resolveTypes(table []EntityType) []*EntityType {
 func resolveAttributes(attributes []Attribute, inNewType bool) {
 	for i := range attributes {
 		a := &attributes[i]
-		a.legacyErrors = !inNewType && !a.New
+		a.dispatchErrors = !inNewType && !a.New
 		if a.Type == Integer && a.Unit == 0 && strings.HasSuffix(a.Name, "Seconds") {
 			a.Unit = seconds
 		}

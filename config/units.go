@@ -33,7 +33,7 @@ func (a *Attribute) ParseInteger(text string) (n int64, msg string) {
 		return n, msg
 	}
 	n, why := a.parseQuantity(text)
-	if why != "" && a.legacyErrors && !numberWithSuffix.MatchString(text) {
+	if why != "" && a.dispatchErrors && !numberWithSuffix.MatchString(text) {
 		return 0, msg
 	}
 	return n, why

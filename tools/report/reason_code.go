@@ -40,7 +40,7 @@ const (
 	codeNotReading      reasonCode = "not-reading"
 	codeNotRouted       reasonCode = "not-routed"
 	codeNotStored       reasonCode = "not-stored"
-	codeDispatchRouter  reasonCode = "older-router"
+	codeDispatchRouter  reasonCode = "older-router" // scripts match the code, so it keeps this text
 	codeOtherSite       reasonCode = "other-site"
 	codePathLost        reasonCode = "path-lost"
 	codeQueueDrops      reasonCode = "queue-drops"

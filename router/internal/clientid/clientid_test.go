@@ -101,7 +101,7 @@ func (nextRegistrar) Registrar() queuelink.Host { return "Next:b" }
 func TestClaimForASiteGoesToTheRegistrar(t *testing.T) {
 	for _, c := range []struct{ from, addressed, want queuelink.Host }{
 		{"Office:b", "Site:b", "R:b"},
-		{"Office:b", "OlderSite:b", "OlderSite:b"},
+		{"Office:b", "Other:b", "Other:b"},
 		{"R:b", "Site:b", ""}, // it is granted here
 	} {
 		n, granted := &network{}, false
