@@ -73,7 +73,7 @@ func TestRedactURLs(t *testing.T) {
 }
 
 func TestIsSecretName(t *testing.T) {
-	for _, name := range strings.Fields("password saslPassword SASL_PASSWORD saslPasswords saslPasword saslPassowrd saslPasseord saslPasdword saslPasssord saslOassqord passwd pwd saslPass passphrase api-token") {
+	for _, name := range strings.Fields("password saslPassword SASL_PASSWORD saslPasswords saslPasword saslPassowrd passcode saslPasseordText saslPasseord saslPasdword saslPasssord saslOassqord passwd pwd saslPass passphrase api-token") {
 		if !IsSecretName(name) {
 			t.Errorf("%q is not recognized as a secret", name)
 		}

@@ -86,23 +86,18 @@ func findPassword(s string) (start, end int, ok bool) {
 // maxName is the length of the longest text that IsSecretName considers to be a name.
 const maxName = 64
 
-// secretName matches the names of credentials in lower case.
-var secretName = regexp.MustCompile(`pas+w|passo|sword|(pass|pwd|pw|passphrase|secret|token|authorization)$`)
+// secretName matches the other names of credentials, in lower case.
+var secretName = regexp.MustCompile(`(pass|pwd|pw|passphrase|secret|token|authorization)$`)
 
 // IsSecretName reports whether a property with this name probably holds a credential. It tolerates
-// a misspelt "password" at the end, because a frame is traced before its request is refused. A caller
+// a misspelt "password", because a frame is traced before its request is refused. A caller
 // that knows the valid names must also mask the values of all others.
 func IsSecretName(name string) bool {
 	if len(name) > maxName || name == "passwordFile" {
 		return false
 	}
-	const word, maxEdits = "password", 2
-	for n := len(word) - maxEdits; n <= min(len(name), len(word)+maxEdits); n++ {
-		if spelling.Within(maxEdits, name[len(name)-n:], []string{word}) != "" {
-			return true
-		}
-	}
-	return secretName.MatchString(strings.ToLower(name))
+	name = strings.ToLower(name)
+	return spelling.Contains(2, name, "password") || secretName.MatchString(name)
 }
 
 // IsURLName reports whether an attribute with this name holds a URL or a list of URLs.

@@ -14,21 +14,28 @@ func Within(maxEdits int, s string, names []string) string {
 		if len(s)-len(name) >= bestDistance { // the distance is at least this, and is slow to compute for a huge s
 			continue
 		}
-		if d := editDistance(strings.ToLower(s), strings.ToLower(name)); d < bestDistance {
+		if d := editDistance(strings.ToLower(s), strings.ToLower(name), false); d < bestDistance {
 			best, bestDistance = name, d
 		}
 	}
 	return best
 }
 
-// editDistance returns the number of byte insertions, deletions, replacements and adjacent swaps that turn a into b.
-func editDistance(a, b string) int {
+// Contains reports whether a part of s differs from word by at most maxEdits edits.
+func Contains(maxEdits int, s, word string) bool { return editDistance(s, word, true) <= maxEdits }
+
+// editDistance returns the number of byte insertions, deletions, replacements and adjacent swaps that
+// turn a into b. With anyPart, it returns the lowest such number for a part of a.
+func editDistance(a, b string, anyPart bool) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j
 	}
+	best := len(b)
 	for i := 1; i <= len(a); i++ {
-		row[0] = i
+		if row[0] = i; anyPart {
+			row[0] = 0
+		}
 		for j := 1; j <= len(b); j++ {
 			same := 1
 			if a[i-1] == b[j-1] {
@@ -40,6 +47,10 @@ func editDistance(a, b string) int {
 			}
 		}
 		before, last, row = last, row, before
+		best = min(best, last[len(b)])
+	}
+	if anyPart {
+		return best
 	}
 	return last[len(b)]
 }
