@@ -39,6 +39,7 @@ type sharedExchange struct {
 	mu          sync.Mutex // guards the fields below
 	configured  bool       // the router has a sharedConfiguration section
 	copyFault   string     // why a follower's copy is missing or outdated
+	copyRemedy  string     // the remedy for copyFault
 	fileRefusal string     // why the last reload has refused the router's shared file
 
 	source  *shared.Source[followerPath] // nil unless the router serves its file

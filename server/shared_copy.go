@@ -125,11 +125,12 @@ func (s *Server) loadShared() error {
 		return err
 	case err != nil:
 		x.copyFault = fmt.Sprintf("its copy of serial %d of the shared file is refused: %s", cfg.Shared.Serial, summarizeErrors(err))
+		x.copyRemedy = "give a source a corrected shared file with a higher serial, or correct the router's own file"
 	case !follows || cfg != s.cfg:
 		s.cfg = cfg
 		return nil
 	case unusable != nil:
-		x.copyFault = unusable.Error()
+		x.copyFault, x.copyRemedy = unusable.Error(), "let the router fetch a valid shared file from a source"
 	}
 	x.hold.start(s.cfg)
 	s.cfg = x.hold.withoutHeldSections(s.cfg)
@@ -155,7 +156,7 @@ func (s *Server) updateSharedCopy(cfg *config.Config) {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.copyFault = fault
+	x.copyFault, x.copyRemedy = fault, "give the router a writable dataDir or stateDir, and reload it"
 }
 
 // write replaces the copy, and removes those in other places. If text is nil, it removes all.

@@ -44,11 +44,7 @@ func (s *Server) sharedProblems() (all []problem.Problem) {
 	}
 	all = append(all, x.follower.Problems(id, time.Now())...)
 	if x.copyFault != "" {
-		remedy := "give the router a writable dataDir or stateDir, and reload it"
-		if x.serial() == 0 { // the copy was not used, so the fault is in its contents
-			remedy = "give a source a valid shared file with a higher serial, and let the router fetch it"
-		}
-		all = append(all, problem.SharedConfiguration.New(problem.Warning, id+" copy", "Router %s: %s", id, x.copyFault).Advising(remedy))
+		all = append(all, problem.SharedConfiguration.New(problem.Warning, id+" copy", "Router %s: %s", id, x.copyFault).Advising(x.copyRemedy))
 	}
 	if x.serial() == 0 {
 		effect := "serves its clients without the shared sections"
