@@ -16,13 +16,13 @@ func TestSnapshotThatCannotBeInstalled(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		f := newTestCluster(t, 2)
 		obstacle := filepath.Join(f.all["n2"].dir, "snapshot.json.new")
-		if err := os.Mkdir(obstacle, 0o700); err != nil {
+		if err := os.MkdirAll(filepath.Join(obstacle, "content"), 0o700); err != nil { // an empty directory would be removed
 			t.Fatal(err)
 		}
 		f.start()
 		f.awaitState("n2", cluster.Failed)
 		f.stop("n2")
-		os.Remove(obstacle)
+		os.RemoveAll(obstacle)
 		f.start("n2")
 		f.sendOne(newLedger(), 1)
 		f.awaitEqualDigests()
