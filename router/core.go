@@ -240,7 +240,7 @@ func (co *core) handleEvent(ev *event) {
 		c := ev.link.conn
 		if own := ev.link.own; own != nil {
 			co.unbindLink(ev.link, "Link detached", ev.err)
-			own.notifyOwner(func(o LinkOwner) { o.Detached(ev.closed, ev.err) })
+			own.notifyOwner(func(o LinkOwner) { o.Detached(ev.closed, own.readEndViaDispatch(ev.err)) })
 			return
 		}
 		if ev.err == nil && ((ev.closed && co.unsubscribeOnClose(ev.link)) || co.closeConsumer(ev.link, ev.closed)) {

@@ -14,18 +14,19 @@ func TestAnswersToABrokerLinkThroughDispatch(t *testing.T) {
 	where := amqp.Some(queuelink.Address{Host: queuelink.NewHost("A", "b"), Queue: "q"}.String())
 	refusal := &amqp.Error{Condition: amqp.ErrCondNotFound}
 	for _, tt := range []struct {
-		name   string
-		answer func(asked *amqp.Attach) *amqp.Attach
-		want   *amqp.Error
+		name         string
+		answer       func(asked *amqp.Attach) *amqp.Attach
+		detach, want *amqp.Error
 	}{
-		{"1.19", func(a *amqp.Attach) *amqp.Attach { return &amqp.Attach{Source: a.Source, Target: a.Target} }, errNoRoute},
-		{"a broker that refuses", func(*amqp.Attach) *amqp.Attach { return &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{}} }, refusal},
+		{"1.19", func(a *amqp.Attach) *amqp.Attach { return &amqp.Attach{Source: a.Source, Target: a.Target} }, nil, errNoRoute},
+		{"1.19 that refuses unknown addresses", func(*amqp.Attach) *amqp.Attach { return &amqp.Attach{} }, errNotFound, errNoRoute},
+		{"a broker that refuses", func(*amqp.Attach) *amqp.Attach { return &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{}} }, refusal, refusal},
 		{"a queue", func(a *amqp.Attach) *amqp.Attach {
 			return &amqp.Attach{Source: queuelink.SourceInForce(a.Source), Target: queuelink.TargetInForce(a.Target)}
-		}, nil},
+		}, nil, nil},
 		{"a topic", func(a *amqp.Attach) *amqp.Attach {
 			return &amqp.Attach{Source: queuelink.TopicSourceInForce(a.Source), Target: queuelink.TopicTargetInForce(a.Target)}
-		}, nil},
+		}, nil, nil},
 	} {
 		for _, a := range []*amqp.Attach{
 			{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: where}},
@@ -34,8 +35,8 @@ func TestAnswersToABrokerLinkThroughDispatch(t *testing.T) {
 			g := newRig(t, longHelloMaxAge)
 			dispatch := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Role, cfg.ContainerID = RoleInterRouter, "D" })
 			dispatch.onAttach = func(e *end) {
-				if e.l.Attach(tt.answer(e.answer)); tt.want == refusal {
-					e.l.Detach(true, refusal)
+				if e.l.Attach(tt.answer(e.answer)); tt.detach != nil {
+					e.l.Detach(true, tt.detach)
 				}
 			}
 			var failure *amqp.Error
