@@ -58,7 +58,7 @@ func (e *statusError) response() Response {
 // errForbidden refuses an operation that is forbidden, either to all clients or to this requester (MG 9).
 var errForbidden = &statusError{statusForbidden, "Forbidden"}
 
-// asError converts any error to a reply. An *statusError keeps its status; any other error becomes an internal error with its own text
+// asError converts any error to a reply. A *statusError keeps its status; any other error becomes an internal error with its own text
 // (MG 4.0).
 func asError(err error) *statusError {
 	var e *statusError

@@ -38,7 +38,7 @@ const (
 
 // Options configure an Exporter.
 type Options struct {
-	// Endpoint is the URL of the collector. If it is empty, the environment decides; see endpoint.
+	// Endpoint is the URL of the collector. If it is empty, the environment decides; see the function endpoint.
 	Endpoint string
 	// TLS returns the configuration for the next https connection. If it is nil, the system's defaults apply.
 	TLS func(host string) (*tls.Config, error)

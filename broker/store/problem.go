@@ -14,7 +14,8 @@ func (s Stats) DetectProblems(broker, router string, raise problem.Raise) {
 		raise(problem.DiskFull.New(problem.Critical, broker, "%s is full: its disk has too little free space, so it takes no durable messages; senders wait", who))
 	}
 	if s.Damaged > 0 {
-		raise(problem.StoreDamaged.New(problem.Critical, broker, "%s has quarantined %s that it found corrupt on disk", who, problem.Messages(int64(s.Damaged))))
+		raise(problem.StoreDamaged.New(problem.Critical, broker, "%s has quarantined %s that it found corrupt on disk", who, problem.Messages(int64(s.Damaged))).
+			Advising("check the disk, and take a backup; a restart of the router clears this problem"))
 	}
 }
 

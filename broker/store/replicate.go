@@ -164,7 +164,7 @@ func (s *Store) Replicate(frames, mark []byte, done func(error)) {
 
 // ReplicateChunks commits, like [Store.Replicate], encoded operations that are too large to hold in
 // memory. Each chunk consists of whole frames and may be overwritten by the next. chunks is read
-// twice: once now, for check, and once during the commit. An error of the first reading goes to
+// twice: once now, to check them, and once during the commit. An error of the first reading goes to
 // done at once and leaves the store unchanged; one of the second fails the store.
 func (s *Store) ReplicateChunks(chunks iter.Seq2[[]byte, error], mark []byte, done func(error)) {
 	b := batch{frames: chunks, mark: mark, done: done}

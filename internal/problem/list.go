@@ -92,7 +92,7 @@ func (l *List) Hold(source string, problems ...Problem) {
 	}
 }
 
-// Current returns the problems in the order of compare. The caller must hold no lock that a
+// Current returns the problems in the order of the function compare. The caller must hold no lock that a
 // detector takes.
 func (l *List) Current() []Problem {
 	if l == nil {

@@ -61,8 +61,8 @@ var (
 	// fragileText matches what quotes do not protect: a line editor takes bytes outside printable ASCII for keys, a browser
 	// collapses spaces, and CSV output marks a cell that resembles a formula.
 	fragileText = regexp.MustCompile(`[^ -~]|  |,(\W|$)`)
-	// ordinaryName matches a name in any script, without anything that a shell would interpret. It
-	// stays harmless if a line editor does not understand its letters.
+	// ordinaryName matches a name in any script, without anything that a shell would interpret. A
+	// line editor outside a UTF-8 locale may garble its letters, but the rest cannot form a command.
 	ordinaryName = regexp.MustCompile(`^(\pL\pM*|[\pN_./:@+=-])+$`)
 )
 
