@@ -46,9 +46,9 @@ func (l *Link) readAnswerViaDispatch(a *amqp.Attach) (ok bool) {
 	return ok
 }
 
-// readEndViaDispatch returns the error with which the peer has detached a link. Qpid Dispatch refuses
-// an unknown address instead of accepting it if its defaultDistribution is unavailable. For a broker
-// link that means no route too, and no broker words a refusal like that.
+// readEndViaDispatch returns the error with which the peer has detached a link, or errNoRoute in its
+// place. Qpid Dispatch refuses an unknown address if its defaultDistribution is unavailable. For a
+// broker link that means no route too, and no embedded broker words a refusal like that.
 func (l *Link) readEndViaDispatch(e *amqp.Error) *amqp.Error {
 	if e != nil && e.Condition == errNotFound.Condition && e.Description == errNotFound.Description && l.leadsToDispatch() && l.isBrokerLink() {
 		return errNoRoute

@@ -125,7 +125,7 @@ func (s *Server) loadShared() error {
 		return err
 	case err != nil:
 		x.copyFault = fmt.Sprintf("its copy of serial %d of the shared file is refused: %s", cfg.Shared.Serial, summarizeErrors(err))
-		x.copyRemedy = "give a source a corrected shared file with a higher serial, or correct the router's own file"
+		x.copyRemedy = "give a source a corrected shared file with a higher serial, or correct the router's own file and reload it"
 	case !follows || cfg != s.cfg:
 		s.cfg = cfg
 		return nil

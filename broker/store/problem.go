@@ -15,7 +15,7 @@ func (s Stats) DetectProblems(broker, router string, raise problem.Raise) {
 	}
 	if s.Damaged > 0 {
 		raise(problem.StoreDamaged.New(problem.Critical, broker, "%s has quarantined %s that it found corrupt on disk", who, problem.Messages(int64(s.Damaged))).
-			Advising("check the disk, and take a backup; a restart of the router clears this problem"))
+			Advising("check the disk, and back up an intact store; the count lasts until the router restarts"))
 	}
 }
 

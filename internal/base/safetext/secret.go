@@ -86,7 +86,7 @@ func findPassword(s string) (start, end int, ok bool) {
 // maxName is the length of the longest text that IsSecretName considers to be a name.
 const maxName = 64
 
-// secretName matches the other names of credentials, in lower case.
+// secretName matches the names of credentials other than "password", in lower case.
 var secretName = regexp.MustCompile(`(pass|pwd|pw|passphrase|secret|token|authorization)$`)
 
 // IsSecretName reports whether a property with this name probably holds a credential. It tolerates

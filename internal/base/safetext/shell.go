@@ -62,7 +62,7 @@ var (
 	// collapses spaces, and CSV output marks a cell that resembles a formula.
 	fragileText = regexp.MustCompile(`[^ -~]|  |,(\W|$)`)
 	// ordinaryName matches a name in any script, without anything that a shell would interpret. A
-	// line editor outside a UTF-8 locale may garble its letters, but the rest cannot form a command.
+	// line editor outside a UTF-8 locale may garble its letters, but cannot make a command of it.
 	ordinaryName = regexp.MustCompile(`^(\pL\pM*|[\pN_./:@+=-])+$`)
 )
 
