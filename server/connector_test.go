@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/base/release"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/router"
 )
@@ -202,4 +204,15 @@ func TestRefusedIsNotConnected(t *testing.T) {
 		cancel()
 		<-c.done
 	})
+}
+
+func TestConnectorToAnUnsupportedReleaseAdvisesTheUpgrade(t *testing.T) {
+	for lastError, want := range map[string]string{"amqp:not-implemented " + release.UpgradeStep: problem.UpgradeRemedy, "Connection refused": ""} {
+		c := &connector{toRouter: true, downSince: time.Now(), lastError: lastError}
+		var remedies []string
+		c.detectProblems("A", false, func(p problem.Problem) { remedies = append(remedies, p.Remedy) })
+		if !slices.Equal(remedies, []string{want}) {
+			t.Errorf("after %q, the remedies are %q, want %q", lastError, remedies, want)
+		}
+	}
 }

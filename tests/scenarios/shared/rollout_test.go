@@ -3,6 +3,7 @@ package shared
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -129,6 +130,27 @@ func TestReloadRemovesTheSectionThatKeepsTheFirstTextOut(t *testing.T) {
 		shop.AwaitLog("is refused")
 		shop.RemoveSection(own)
 		AwaitSerial(1, shop)
+	})
+}
+
+func TestRefusedCopyAdvisesACorrection(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		hub := Interior(t, "Hub").Serve(1, "queue { name: a; forwardTo: b; routers: shop1 }")
+		shop := Edge(t, "shop1", StoreSection(t)).Join(hub).Follow(hub)
+		Start(hub, shop)
+		AwaitSerial(1, shop)
+		KillAndWait(hub)
+		KillAndWait(shop)
+		shop.Sections = append(shop.Sections, "queue { name: b; forwardTo: a }\n")
+		shop.Settings = Attributes{"joinWaitSeconds": 5} // otherwise the test's own client waits for the shared file
+		Start(shop)
+		shop.AwaitLog("is refused")
+		problems := shop.Problems()
+		if !slices.ContainsFunc(problems, func(p problem.Listed) bool {
+			return strings.Contains(p.Text, "its copy") && strings.Contains(p.Remedy, "correct the router's own file")
+		}) {
+			t.Errorf("no problem advises correcting a file: %+v", problems)
+		}
 	})
 }
 
