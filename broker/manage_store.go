@@ -3,7 +3,9 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"os"
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -11,7 +13,48 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Backup writes a backup of the store in [Options.Dir], with every durable message that was
+func (b *Broker) openStore(dir string) (*store.Store, error) {
+	o := &b.opts
+	return store.Open(dir, store.Options{Interval: o.Interval, Memory: o.Memory, Logf: o.Logf, Problems: o.Problems, Fault: o.Fault, Free: o.Free})
+}
+
+// CreateStore gives a running broker that has no store a new one in dir, for the durable queues that
+// it creates from now on. Its present queues stay in memory. After an error, the broker is unchanged
+// and dir does not exist, unless it had a store already.
+func (b *Broker) CreateStore(dir string) error {
+	if store.Exists(dir) {
+		return fmt.Errorf("another process has created a store in %s: restart the router to open it", dir)
+	}
+	s, err := b.openStore(dir)
+	if err == nil {
+		if err = s.Load(func([]queue.Op) error { return nil }); err == nil && s.Full() {
+			err = fmt.Errorf("the disk of %s is full: it needs more than %d MiB of free space", dir, s.Reserve()>>20)
+		}
+		if err != nil {
+			_ = s.Close() // its files are removed
+		}
+	}
+	if err != nil {
+		if !errors.Is(err, store.ErrInUse) {
+			_ = os.RemoveAll(dir) // it has only the files of an empty store
+		}
+		return err
+	}
+	k := b.lock()
+	k.store, k.state.Memory = s, b.opts.Memory
+	k.updateMemoryLimit()
+	k.behind.init()
+	b.commits.wake = make(chan struct{}, 1)
+	b.running.Go(b.applyCommitted)
+	applied := k.appliedInMemory
+	k.unlock()
+	if applied != "" {
+		_ = b.SetAppliedSections(applied) // a store that has failed refuses the first queue too
+	}
+	return nil
+}
+
+// Backup writes a backup of the broker's store, with every durable message that was
 // accepted before the call and is not consumed yet. It fails if the broker has no store of its own.
 // A cluster is backed up through its member instead.
 func (b *Broker) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
@@ -22,7 +65,7 @@ func (b *Broker) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 	s, ok := k.store.(*store.Store)
 	k.unlock()
 	if !ok {
-		return errors.New("the broker has no dataDir: its queues exist only in memory")
+		return errors.New("the broker has no store: its queues exist only in memory")
 	}
 	return s.Backup(ctx, h, out)
 }

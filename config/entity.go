@@ -14,6 +14,10 @@ type Entity struct {
 	File string // file that contains the section; "" for a default section or a request
 	Line int    // first line of the section, starting at 1
 
+	// DefaultStore is the directory of a running broker's store if the broker has no dataDir. The router
+	// sets it in a copy of the broker's section.
+	DefaultStore string
+
 	origins map[string]passwordOrigin // by attribute, of the passwords that are not as written
 	shared  bool                      // see IsShared
 }
@@ -48,4 +52,15 @@ func (e *Entity) Has(name string) bool { _, ok := e.Attrs[name]; return ok }
 func (e *Entity) HasBroker() bool {
 	return e.isReplication() || e.isTopic() || e.Type.Name == "subscription" || e.Type.Name == "queue" || e.Type.Name == "queueTemplate" ||
 		e.Type.Name == "brokerCluster" || (e.Type.Name == "listener" && e.Str("role") == "broker")
+}
+
+// HasStore reports whether a broker has a dataDir or a default store.
+func (e *Entity) HasStore() bool { return e.Has("dataDir") || e.DefaultStore != "" }
+
+// NeedsStore reports whether the entity's broker must store it.
+func (e *Entity) NeedsStore() bool {
+	if e.isTopic() || e.Type.Name == "queue" || e.Type.Name == "queueTemplate" {
+		return isDurable(e)
+	}
+	return e.isReplication()
 }

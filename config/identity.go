@@ -29,9 +29,18 @@ func checkRouterID(e *Entity) []error {
 	return nil
 }
 
-// randomRouterID generates an id for a router that has none: its mode and 15 random characters (CFG 3.1).
-func randomRouterID(mode string) string {
-	return strings.ToUpper(mode[:1]) + mode[1:] + "_" + rand.Text()[:15]
+// generatedLength is the number of random characters in a generated id.
+const generatedLength = 15
+
+func generatedPrefix(mode string) string { return strings.ToUpper(mode[:1]) + mode[1:] + "_" }
+
+// randomRouterID generates an id for a router that has none: its mode and random characters (CFG 3.1).
+func randomRouterID(mode string) string { return generatedPrefix(mode) + rand.Text()[:generatedLength] }
+
+// IsGeneratedID reports whether a router of that mode could have generated the id.
+func IsGeneratedID(id, mode string) bool {
+	random, ok := strings.CutPrefix(id, generatedPrefix(mode))
+	return ok && len(random) == generatedLength && strings.Trim(random, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
 }
 
 // Identity returns the identity and the name of an entity (MG 5). If the entity has no name, Identity generates one, or returns ""

@@ -16,7 +16,7 @@ func (e *Entity) isReplication() bool {
 // SourceDefinition returns the definition of a replicationSource's event queue. The error is an *AttrError.
 func SourceDefinition(e, broker *Entity) (*queue.Definition, error) {
 	d := &queue.Definition{
-		Name: e.Str("name"), Durable: broker.Has("dataDir"), Waypoint: e.Bool("linkRoute"), Ring: e.Str("onBacklog") == "drop",
+		Name: e.Str("name"), Durable: broker.HasStore(), Waypoint: e.Bool("linkRoute"), Ring: e.Str("onBacklog") == "drop",
 		Role: queue.Log, Feed: queue.Feed{Origin: rand.Text()},
 		Access: queue.Access{User: e.Str("bridgeUser")},
 	}
@@ -52,7 +52,7 @@ func OpenSourceWarning(d *queue.Definition) string {
 
 // BridgeDefinition returns the definition under which a broker stores a replicationBridge, alongside its queues.
 func BridgeDefinition(e, broker *Entity) *queue.Definition {
-	return &queue.Definition{Name: e.Str("name"), Durable: broker.Has("dataDir"), Role: queue.Bridging, Bridge: queue.Bridge{
+	return &queue.Definition{Name: e.Str("name"), Durable: broker.HasStore(), Role: queue.Bridging, Bridge: queue.Bridge{
 		Source: e.Str("source"), Connector: e.Str("connector"), Ack: int(e.Int("ack")), Sync: e.Bool("initialSync"),
 		OnGap: queue.OnGap(slices.Index(onGapValues, e.Str("onGap"))),
 	}}

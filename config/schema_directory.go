@@ -21,7 +21,7 @@ var directoryTypes = []EntityType{
 			{Name: "offlineSeconds", Type: Integer, Wire: "ulong", Graph: true, Head: "offline", Format: Duration,
 				Description: "time since this router last reached the broker, or since it started. 0 while the broker is online"},
 			{Name: "inMemory", Type: Boolean, Wire: "boolean",
-				Description: "whether the broker is known to have no dataDir"},
+				Description: "whether the broker is known to have no store"},
 			{Name: "follower", Type: Boolean, Wire: "boolean",
 				Description: "whether it is a follower of an online cluster, with names that the leader lacks"},
 			{Name: "starting", Type: Boolean, Wire: "boolean",

@@ -42,7 +42,7 @@ func nameSubscription(e *Entity) []error {
 // SubscriptionDefinition returns what a subscription section says about its queue. The other settings are those of the topic.
 func SubscriptionDefinition(e, broker *Entity) *queue.Definition {
 	topic, name, _ := queuelink.SplitDeclared(e.Str("name"))
-	return &queue.Definition{Name: e.Str("name"), Durable: broker.Has("dataDir") && isDurable(e), Waypoint: true, Forward: queue.Forward{To: e.Str("forwardTo")},
+	return &queue.Definition{Name: e.Str("name"), Durable: broker.HasStore() && isDurable(e), Waypoint: true, Forward: queue.Forward{To: e.Str("forwardTo")},
 		Subscription: queue.Subscription{Topic: topic, Name: name, Durable: true, Shared: true, Selector: e.Str("selector"), Declared: true}}
 }
 

@@ -78,7 +78,7 @@ func startBackup(a *Agent, req *Request) (any, error) {
 	name := t.text("name")
 	b, member := a.server.Broker(name), a.server.Cluster(name)
 	if b == nil || t.text("dataDir") == "" {
-		return nil, badRequest("The broker '%s' has no dataDir: its queues exist only in memory and cannot be backed up", name)
+		return nil, badRequest("The broker '%s' has no store: its queues exist only in memory and cannot be backed up", name)
 	}
 	id, s, err := a.backups.open(req.From.Connection)
 	if err != nil {

@@ -87,6 +87,9 @@ func coreDelete(remove func(a *Agent, req *Request, id uint64) error) coreOp {
 		if err := remove(a, req, id); err != nil {
 			return nil, coreError(err)
 		}
+		if !req.internal {
+			a.touchObject(k, identity)
+		}
 		a.indexDeleted(k, identity)
 		return nil, nil
 	}
@@ -95,6 +98,9 @@ func coreDelete(remove func(a *Agent, req *Request, id uint64) error) coreOp {
 // coreCreate wraps the CREATE operation of a core type so that it updates the index.
 func coreCreate(create coreOp) coreOp {
 	return func(a *Agent, k *entityKind, req *Request) (any, error) {
+		if reply := a.repeatsObject(k, req); reply != nil {
+			return reply, nil
+		}
 		made, err := create(a, k, req)
 		if err == nil {
 			a.indexCreated(k, made.(amqp.Map))

@@ -32,7 +32,7 @@ type export struct {
 }
 
 // getConfiguration returns the page that starts at the property offset. With the property unsaved, it
-// lists only what a restart would undo.
+// lists only what neither the file nor a store has.
 func getConfiguration(a *Agent, req *Request) (any, error) {
 	offset, _, err := req.integer("offset")
 	if err != nil {
@@ -62,7 +62,7 @@ func getConfiguration(a *Agent, req *Request) (any, error) {
 }
 
 func (a *Agent) newExport(onlyUnsaved bool) *export {
-	x := &export{serial: a.review.changes.Load(), oneBroker: len(a.entities.brokers) == 1, expandsEnv: a.currentConfig.Options.LookupEnv != nil}
+	x := &export{serial: a.changes.Load(), oneBroker: len(a.entities.brokers) == 1, expandsEnv: a.currentConfig.Options.LookupEnv != nil}
 	a.visitDefined(onlyUnsaved, func(d definedEntity) { x.rows = append(x.rows, d) })
 	for _, e := range a.brokers() {
 		if b := a.server.Broker(e.Str("name")); b != nil && b.Where() != nil {

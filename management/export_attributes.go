@@ -70,7 +70,7 @@ func sectionOfDefinition(t *config.EntityType, d *queue.Definition, owner *confi
 	}
 	attrs["name"], attrs["broker"] = d.Name, owner.Str("name")
 	e, _, _ := config.Normalize(t, attrs)
-	implied := map[string]any{"durable": owner.Has("dataDir"), "maxCount": int64(0), "maxSize": owner.Int("defaultQueueLimit")}
+	implied := map[string]any{"durable": true, "maxCount": int64(0), "maxSize": owner.Int("defaultQueueLimit")}
 	maps.DeleteFunc(e.Given, func(name string, _ int) bool {
 		return e.Attrs[name] == implied[name] || e.Attrs[name] == t.Attribute(name).Default
 	})

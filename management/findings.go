@@ -20,7 +20,7 @@ const (
 	sectionNotApplied = "not applied"
 	sectionNotRemoved = "not removed"
 	notInFile         = "not in the file"
-	notDurable        = "not durable"
+	notKept           = "not kept"
 	openSource        = "open"
 	keptSettings      = "keeps its settings"
 	noWaypoint        = "waypoint"

@@ -61,10 +61,10 @@ func (a *Agent) handle(req Request) Response {
 		a.audit(op, &req, "")
 	}
 	if !req.isReadOnly() {
-		a.review.hadRequests = true
 		if resp.Status >= 300 && !hadBroker {
 			a.removeDefaultBroker()
 		}
+		resp = a.confirmKept(op, resp)
 		a.updateLists()
 	}
 	a.logResponse(&req, &resp)

@@ -100,13 +100,17 @@ func (a *Agent) indexDeleted(k *entityKind, identity string) {
 			return k == bindings && !there
 		}
 		maps.DeleteFunc(a.listedAsConfig, isGone)
-		maps.DeleteFunc(a.requested.objects, func(id objectID, _ requestedObject) bool { return isGone(id.identity, id.kind) })
+		for id := range a.requested.objects {
+			if isGone(id.identity, id.kind) {
+				a.requested.forgetObject(id)
+			}
+		}
 	}
 	if known := a.indexes[k]; known != nil {
 		known.remove(identity)
 	}
 	delete(a.listedAsConfig, identity)
-	delete(a.requested.objects, objectID{k, identity})
+	a.requested.forgetObject(objectID{k, identity})
 }
 
 // fileObjects maps the sections of the file to the core objects created from them, in both directions.
@@ -195,8 +199,8 @@ type sectionID struct {
 }
 
 // LoadObjects creates the core objects of the configuration, with the same operation as a CREATE request. An object that the router
-// refuses is logged and skipped (CFG D1, D6).
-func (a *Agent) LoadObjects() {
+// refuses is logged and skipped (CFG D1, D6). It then repeats the kept changes to them, and fails only if those cannot be read.
+func (a *Agent) LoadObjects() error {
 	a.reloadMu.Lock()
 	defer a.reloadMu.Unlock()
 	a.lock()
@@ -212,6 +216,10 @@ func (a *Agent) LoadObjects() {
 			}
 		}
 	}
+	if err := a.readChanges(); err != nil {
+		return err
+	}
+	return a.repeatChanges((*entityKind).hasObjects)
 }
 
 // reloadObjects applies the changes to core objects and records the result of each in r. It first deletes objects, dependents
@@ -257,18 +265,14 @@ func (a *Agent) adoptRequested(r *Reload, changes []change) []change {
 	if len(changes) == 0 {
 		return nil
 	}
-	requested := map[sectionID]objectID{}
-	for id, o := range a.requested.objects {
-		requested[sectionID{id.kind, o.key}] = id
-	}
 	return slices.DeleteFunc(slices.Clone(changes), func(c change) bool {
 		section := sectionID{c.kind, c.key}
-		id, ok := requested[section]
+		id, ok := a.requested.byKey[section]
 		if !ok || c.before != nil || !sameSettings(c.after, a.requested.objects[id].entity(c.kind)) {
 			return false
 		}
 		a.fromFile.set(section, id.identity)
-		delete(a.requested.objects, id)
+		a.requested.forgetObject(id)
 		r.addDone(c)
 		return true
 	})

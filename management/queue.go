@@ -212,27 +212,16 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	reply, err := readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: e.Str("broker") + "/" + e.Str("name")}}})
-	return a.warnOfAbsentTargets(e, a.warnIfVolatile(req, e, reply)), err
+	return a.warnOfAbsentTargets(e, a.warnIfVolatile(e, reply)), err
 }
 
-// warnIfVolatile adds a warning to the reply to a CREATE at a broker without a store, if it asks for durability or could have had it
-// elsewhere. reply may be nil.
-func (a *Agent) warnIfVolatile(req *Request, e *config.Entity, reply any) any {
-	if reply == nil || a.entity("broker/"+e.Str("broker")).config.Has("dataDir") {
+// warnIfVolatile adds a warning to the reply to a CREATE that asks a router for development for
+// durability. Any other router stores the entity or refuses it. reply may be nil.
+func (a *Agent) warnIfVolatile(e *config.Entity, reply any) any {
+	if reply == nil || !e.Bool("durable") || a.entity("broker/"+e.Str("broker")).config.HasStore() {
 		return reply
 	}
-	leavesChoiceOpen := !e.Has("durable") && !req.force && !a.placesLocally()
-	if expectsStore := e.Bool("durable") || (leavesChoiceOpen && a.networkHasStore()); !expectsStore {
-		return reply
-	}
-	queueName := e.Str("name")
-	if e.IsTemplate() {
-		queueName = ""
-	}
-	a.warnOfMistake(findingKey{notDurable, sectionKey(e)}, finding{broker: e.Str("broker"), queue: queueName},
-		"give the broker a dataDir, restart the router, and create it again",
-		"The %s %s/%s is not durable: its broker has no dataDir", e.Type.Name, e.Str("broker"), cmp.Or(e.Str("prefix"), e.Str("name")))
-	return withWarning(reply.(amqp.Map), "it is not durable: its broker has no dataDir, so a restart of router "+a.routerID+" loses its messages")
+	return withWarning(reply.(amqp.Map), "it is not durable: a router for development keeps its queues in memory")
 }
 
 // withWarning adds a text to the key warning of a reply's body.

@@ -102,7 +102,8 @@ func (a *Agent) openBroker(file *config.Config, c change) (*entity, error) {
 	if err := a.server.CreateBroker(c.after); err != nil {
 		return nil, fmt.Errorf("dataDir: %w", err)
 	}
-	a.setLimits(c.after)
+	a.noteStore(e)
+	a.setLimits(e.config)
 	return e, nil
 }
 
@@ -161,7 +162,7 @@ func withRunningStore(section, running *config.Entity) (_ *config.Entity, kept [
 		}
 		section = sections.WithAttribute(section, name, running.Attrs[name])
 	}
-	return section, kept
+	return withDefaultStore(section, running.DefaultStore), kept
 }
 
 // removeBrokers closes the brokers that a file no longer has, as soon as their queues have drained. A broker stays if the
@@ -326,7 +327,7 @@ func (a *Agent) recordChanges(plans reloadPlans, done []change, failed []*config
 
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.
 func (a *Agent) reportApplied(r *Reload, c change, notApplied string) {
-	a.findings.resolve(c.key, notInFile, notDurable, openSource, noRoutes)
+	a.findings.resolve(c.key, notInFile, openSource, noRoutes)
 	if notApplied != "" {
 		notApplied += placeOf(c.after)
 		r.Failed = append(r.Failed, notApplied)

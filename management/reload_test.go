@@ -278,7 +278,7 @@ func TestManySectionsAreNotListedForEach(t *testing.T) {
 		what string
 		do   func()
 	}{
-		{"start", b.LoadObjects},
+		{"start", func() { _ = b.LoadObjects() }},
 		{"changes", func() { _, _ = b.Reload(parseFile(t, file("multicast"))) }},
 		{"deletions", func() { _, _ = b.Reload(parseFile(t, standaloneConf)) }},
 		{"creations", func() { _, _ = b.Reload(parseFile(t, file("multicast"))) }},

@@ -194,6 +194,11 @@ func (a *Agent) create(req *Request) (any, error) {
 		return nil, badRequest("%s", oneLine(err))
 	}
 	c, err := a.normalize(t, attrs)
+	if err == nil {
+		if e := a.repeatsStored(k, c); e != nil {
+			return attributeMap(k.EntityType, e.attributes(a)), nil
+		}
+	}
 	// Conflicts with other entities are reported before invalid values (MG 8.2).
 	if cross := a.entities.names.Check(c); cross != nil {
 		return nil, badRequest("%s", oneLine(cross))
@@ -221,9 +226,10 @@ func (a *Agent) create(req *Request) (any, error) {
 		}
 	}
 	a.addEntity(e)
+	a.touchStored(e)
 	reply := attributeMap(k.EntityType, e.attributes(a))
 	if c.IsTemplate() {
-		return a.warnOfAbsentTargets(c, a.warnIfVolatile(req, c, reply)), nil
+		return a.warnOfAbsentTargets(c, a.warnIfVolatile(c, reply)), nil
 	}
 	return reply, nil
 }
@@ -310,6 +316,7 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 		return nil, err
 	}
 	c.KeepSecrets(old.config) // a client may send back the masked values that it read
+	c.DefaultStore = old.config.DefaultStore
 	changed := &entity{kind: old.kind, identity: old.identity, name: old.name, config: c}
 	if old.kind.onUpdate != nil {
 		if err := old.kind.onUpdate(a, changed); err != nil {
@@ -317,12 +324,15 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 		}
 	}
 	a.entities.replaceConfig(old, changed.config)
+	a.touchStored(old)
 	return attributeMap(old.kind.EntityType, old.attributes(a)), nil
 }
 
 // delete answers DELETE of a stored entity (MG 4.5).
 func (a *Agent) delete(t target) error {
-	return a.removeEntity(a.entity(t.text("identity")))
+	e := a.entity(t.text("identity"))
+	a.touchStored(e)
+	return a.removeEntity(e)
 }
 
 // removeEntity runs the entity's onDelete hook and then removes it from the store. If the hook fails, the entity stays.

@@ -7,25 +7,24 @@ import (
 	"strings"
 
 	"qdrouter/address"
-	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/management/internal/sections"
 )
 
-// This file owns the rule for what an operator has defined, and what a restart does to it (MG 4.14).
-// The export, the problem unsaved-changes and the warnings about dependencies all ask it. Its
-// functions need a.mu, and not a.changing.
+// This file owns the rule for what an operator has defined, and how that differs from the file and the
+// brokers' stores (MG 4.14). The export and the kept changes ask it. Its functions need a.mu, and not
+// a.changing.
 
-// A saveState says what a restart does to an entity. The values are on the wire.
+// A saveState says how an entity differs from the file and the stores. The values are on the wire.
 type saveState string
 
 const (
-	saved          saveState = "saved"   // the file or a store restores the entity unchanged
-	unsavedCreated saveState = "created" // a request has created the entity, and a restart loses it
-	unsavedChanged saveState = "changed" // the entity returns to the settings of its section
-	unsavedDeleted saveState = "deleted" // a request has deleted the entity, and its section creates it again
+	saved          saveState = "saved"   // the file or a store has the entity as it is
+	unsavedCreated saveState = "created" // a request has created the entity
+	unsavedChanged saveState = "changed" // the entity has other settings than its section
+	unsavedDeleted saveState = "deleted" // a request has deleted the entity, which has a section
 )
 
 // A definedEntity is an entity that an operator has written into the file or has requested.
@@ -49,19 +48,6 @@ func (d *definedEntity) label() string {
 		return d.kind.Name + " " + d.key
 	}
 	return strings.Replace(d.key, "/", " ", 1)
-}
-
-// requestRecord has what only requests know about the entities that they have defined.
-type requestRecord struct {
-	objects map[objectID]requestedObject
-	nodes   map[sectionID]bool // the brokers' entities that a request has created or updated
-}
-
-// A requestedObject is a core object as its request has described it. It is much smaller than a
-// config.Entity.
-type requestedObject struct {
-	key   string
-	given amqp.Map
 }
 
 // sectionIndex has the sections of one configuration by key, for the types that were asked for.
@@ -217,40 +203,6 @@ func (a *Agent) runningSettings(e *entity) *config.Entity {
 	return &running
 }
 
-// recordObject remembers the attributes with which a request has created a core object. As the
-// CREATE itself, it ignores unknown and empty ones (MG 4.3).
-func (a *Agent) recordObject(k *entityKind, req *Request, made amqp.Map) {
-	if !k.hasObjects() || req.internal || req.forQueue {
-		return
-	}
-	attrs := map[string]any{}
-	body, _ := req.bodyMap(false)
-	body["name"], _ = made.Get("name")
-	for _, attribute := range k.AllAttributes() {
-		value := body[attribute.Name]
-		if attribute.Name == "enableFallback" && body["fallback"] != nil { // the core's name for it
-			value = body["fallback"]
-		} else if value == nil && attribute.DeprecationName != "" {
-			value = body[attribute.DeprecationName]
-		}
-		if attribute.Create && attribute.Name != "type" && value != "" {
-			attrs[attribute.Name] = value
-		}
-	}
-	e, _, _ := config.Normalize(k.EntityType, attrs) // it has the values that the CREATE has used
-	object := requestedObject{sectionKey(e), make(amqp.Map, 0, len(e.Given))}
-	for name := range e.Given {
-		object.given = append(object.given, amqp.MapEntry{Key: name, Value: e.Attrs[name]})
-	}
-	identity, _ := made.Get("identity")
-	a.requested.objects[objectID{k, scalarText(identity)}] = object
-}
-
-func (o requestedObject) entity(k *entityKind) *config.Entity {
-	e, _, _ := config.Normalize(k.EntityType, fromAMQP(o.given).(map[string]any))
-	return e
-}
-
 // visitObjects is visitDefined for core objects. Those that are neither from the file nor from a
 // request belong to queues, templates and replication.
 func (a *Agent) visitObjects(k *entityKind, onlyUnsaved bool, visit func(definedEntity)) {
@@ -350,27 +302,28 @@ func (a *Agent) visitNodes(k *entityKind, visit func(definedEntity)) {
 			}
 		})
 	}
-	maps.DeleteFunc(a.requested.nodes, func(id sectionID, _ bool) bool { return id.kind == k && !found[id.key] })
+	maps.DeleteFunc(a.requested.nodes, func(id sectionID, _ payer) bool { return id.kind == k && !found[id.key] })
 	a.visitDeleted(k, func(key string, e *config.Entity) bool {
 		if found[key] || a.entity("broker/"+e.Str("broker")) == nil {
 			return !found[key]
 		}
 		d, err := a.definitionOf(e)
-		return err == nil && !a.storeWins(e.Str("broker"), d)
+		return err == nil && !d.Durable
 	}, visit)
 }
 
-// storeWins reports whether a restart keeps what requests have done to an entity that has a section;
-// see [sections.Plan.Start].
-func (a *Agent) storeWins(broker string, d *queue.Definition) bool {
-	return d.Durable && a.server.Cluster(broker) != nil
+// judgeQueue is judgeNode for a single entity of the broker with that name.
+func (a *Agent) judgeQueue(k *entityKind, owner string, q *broker.QueueInfo) (d definedEntity, ok bool) {
+	_, hasTemplate := a.templatesOf(owner).Match(address.Plain(q.Definition.Name))
+	return a.judgeNode(k, a.entity("broker/"+owner).config, q, hasTemplate)
 }
 
 // judgeNode returns an entity of the broker with the section owner. ok is false if no operator has
 // defined it, or it is being deleted. hasTemplate says whether a template covers its name.
 func (a *Agent) judgeNode(k *entityKind, owner *config.Entity, q *broker.QueueInfo, hasTemplate bool) (d definedEntity, ok bool) {
 	key := owner.Str("name") + "/" + q.Definition.Name
-	section, requested := a.fileSections(k)[key], a.requested.nodes[sectionID{k, key}]
+	section := a.fileSections(k)[key]
+	_, requested := a.requested.nodes[sectionID{k, key}]
 	d = definedEntity{kind: k, key: key, state: saved, section: section}
 	switch is := &q.Definition; {
 	case is.Role.Elsewhere(): // its settings are those of the other site
@@ -379,7 +332,7 @@ func (a *Agent) judgeNode(k *entityKind, owner *config.Entity, q *broker.QueueIn
 	case k.Name == "subscription" && !is.Subscription.Declared, isDraining(is), broker.IsTemplateAnchor(is.Name):
 		return d, false
 	case section != nil:
-		if requested && !a.storeWins(owner.Str("name"), is) && !a.matchesSection(is, section) {
+		if requested && !is.Durable && !a.matchesSection(is, section) {
 			d.state = unsavedChanged
 		}
 	case sections.IsQueueOrTopic(k.Name) && is.Lifetime != queue.Manual:

@@ -11,7 +11,6 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
-	"qdrouter/internal/problem"
 )
 
 const unsavedConf = `
@@ -23,6 +22,7 @@ binding { name: b; exchangeName: x; nextHopAddress: h }
 broker { name: disk; dataDir: DIR }
 queue { name: q; broker: disk; maxCount: 5; waypoint: no }
 queue { name: light; broker: disk; durable: no }
+queue { name: plain; broker: disk; durable: no; maxCount: 5; waypoint: no }
 queueTemplate { prefix: filed; broker: disk }
 `
 
@@ -66,16 +66,16 @@ func (b *fixture) exported(t *testing.T, unsaved bool) (all []any, pages int) {
 	return all, pages
 }
 
-func (b *fixture) unsavedNote() (note problem.Problem) {
-	b.DetectProblems(time.Minute, func(p problem.Problem) {
-		if p.Kind == problem.UnsavedChanges {
-			note = p
-		}
-	})
-	return note
+// unsaved lists the entities that differ from the file and the stores.
+func (b *fixture) unsaved() string {
+	var all []string
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.visitDefined(true, func(d definedEntity) { all = append(all, fmt.Sprintf("%s (%s)", d.label(), d.state)) })
+	return strings.Join(all, ", ")
 }
 
-func TestWhatARestartWouldUndo(t *testing.T) {
+func TestWhatNeitherTheFileNorAStoreHas(t *testing.T) {
 	for requests, want := range map[string]string{
 		"CREATE connector c port=1":                                                          "connector 127.0.0.1:1:c (created)",
 		"CREATE connector c port=1; DELETE connector c":                                      "",
@@ -91,9 +91,11 @@ func TestWhatARestartWouldUndo(t *testing.T) {
 		"CREATE queue stored":                                                                "",
 		"CREATE queue v durable=no":                                                          "queue disk/v (created)",
 		"CREATE queue filed.v durable=no waypoint=no":                                        "queue disk/filed.v (created)",
-		"UPDATE queue q maxCount=6":                                                          "queue disk/q (changed)",
-		"UPDATE queue q maxCount=6; UPDATE queue q maxCount=5":                               "",
-		"DELETE queue q":                                                                     "queue disk/q (deleted)",
+		"UPDATE queue q maxCount=6":                                                          "",
+		"UPDATE queue light maxCount=6":                                                      "queue disk/light (changed)",
+		"UPDATE queue plain maxCount=6; UPDATE queue plain maxCount=5":                       "",
+		"DELETE queue q":                                                                     "",
+		"DELETE queue light":                                                                 "queue disk/light (deleted)",
 		"CREATE topic t; CREATE subscription t::s":                                           "",
 		"CREATE topic t durable=no; CREATE subscription t::s":                                "topic disk/t (created), subscription disk/t::s (created)",
 		"CREATE router.config.address n prefix=n":                                            "address prefix n (created)",
@@ -104,9 +106,8 @@ func TestWhatARestartWouldUndo(t *testing.T) {
 	} {
 		b := startedFixture(t, unsavedConf)
 		b.perform(t, requests)
-		note := b.unsavedNote()
-		if _, got, _ := strings.Cut(note.Text, "file: "); got != want || note.Owner != "" || note.Kind.Describe().Doctor.Apply(note.Severity) > problem.Info {
-			t.Errorf("%s: got %+v, want a note for operators with %q", requests, note, want)
+		if got := b.unsaved(); got != want {
+			t.Errorf("%s: got %q, want %q", requests, got, want)
 		}
 		if listed, _ := b.exported(t, true); len(listed) != strings.Count(want, "(") {
 			t.Errorf("%s: the export has %v, want %q", requests, listed, want)
@@ -118,24 +119,16 @@ func TestRequestedBindingStaysUnsavedWhenAReloadRecreatesItsExchange(t *testing.
 	b := startedFixture(t, "exchange { name: x; address: x }")
 	b.perform(t, "CREATE router.config.binding n exchangeName=x nextHopAddress=h")
 	file, _ := config.Parse("test.conf", config.FormatConf, []byte("exchange { name: x; address: y }"))
-	if _, err := b.Reload(file); err != nil || !strings.HasSuffix(b.unsavedNote().Text, ": binding n (created)") {
-		t.Errorf("reload: %v; note: %q", err, b.unsavedNote().Text)
+	if _, err := b.Reload(file); err != nil || b.unsaved() != "binding n (created)" {
+		t.Errorf("reload: %v; unsaved: %q", err, b.unsaved())
 	}
 }
 
-func TestStoredEntityThatNeedsAnUnsavedOneGetsAWarning(t *testing.T) {
+func TestBridgeWithoutItsConnectorGetsAWarning(t *testing.T) {
 	for requests, want := range map[string]string{
-		"CREATE connector c port=1; CREATE replicationBridge b source=s connector=c":            "needs the connector 'c'",
-		"CREATE replicationBridge b source=s connector=l":                                       "",
-		"CREATE replicationBridge b source=s connector=c":                                       "its connector 'c' does not exist",
-		"CREATE broker second dataDir=DIR; CREATE queue n broker=second":                        "needs the broker 'second'",
-		"CREATE broker second; CREATE queue n broker=second":                                    "",
-		"CREATE queue d durable=no; CREATE queue n deadLetterAddress=d expiryAddress=d":         "needs the queue 'd'",
-		"CREATE queue d durable=no; CREATE queue n durable=no deadLetterAddress=d":              "",
-		"CREATE queue d durable=no; CREATE queue n waypoint=no; UPDATE queue n expiryAddress=d": "needs the queue 'd'",
-		"CREATE topic d durable=no; CREATE topic t; CREATE subscription t::s forwardTo=d":       "needs the topic 'd'",
-		"CREATE queueTemplate t prefix=t; CREATE topic n deadLetterAddress=t.dead":              "needs the queueTemplate 't'",
-		"CREATE queue n deadLetterAddress=light expiryAddress=filed.expired forwardTo=away":     "",
+		"CREATE connector c port=1; CREATE replicationBridge b source=s connector=c": "",
+		"CREATE replicationBridge b source=s connector=l":                            "",
+		"CREATE replicationBridge b source=s connector=c":                            "its connector 'c' does not exist",
 	} {
 		got := startedFixture(t, unsavedConf).perform(t, requests)
 		if (got == "") != (want == "") || (want != "" && strings.Count(got, want) != 1) {
@@ -211,34 +204,9 @@ func TestPagesOfAnExportComeFromOneSnapshot(t *testing.T) {
 	}
 }
 
-func TestReviewIsRepeatedOnlyAfterAChange(t *testing.T) {
+func TestTenantCannotExport(t *testing.T) {
 	b := startedFixture(t, unsavedConf)
-	b.perform(t, "CREATE connector c port=1")
-	b.unsavedNote()
-	first := b.review.result.Load()
-	b.exported(t, false)
-	b.unsavedNote()
-	if b.review.result.Load() != first {
-		t.Error("the review was repeated after read-only requests")
-	}
-}
-
-func TestTenantCannotExportAndLearnsNothingOfTheFile(t *testing.T) {
-	b := startedFixture(t, unsavedConf)
-	b.problems = problem.NewList(func(raise problem.Raise) { b.DetectProblems(time.Minute, raise) })
-	b.perform(t, "CREATE queue acme/d durable=no")
-	asTenant := func(body any, pairs ...string) Response {
-		return b.Handle(Request{ReplyTo: "reply", Properties: props(pairs...), Body: body, requester: acme})
-	}
-	if resp := asTenant(nil, "operation=GET-CONFIGURATION"); resp.Status != statusForbidden {
+	if resp := b.Handle(Request{ReplyTo: "reply", Properties: props("operation=GET-CONFIGURATION"), requester: acme}); resp.Status != statusForbidden {
 		t.Errorf("a tenant's export: %+v", resp)
-	}
-	if reply := asMap(t, asTenant(attrs("deadLetterAddress", "acme/d"), "operation=CREATE", "type=queue", "name=acme/q")); reply["warning"] != nil {
-		t.Errorf("a tenant gets the warning %q", reply["warning"])
-	}
-	_, all := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=problem"))
-	_, own := rowsOf(t, asTenant(nil, "operation=QUERY", "entityType=problem"))
-	if kind := string(problem.UnsavedChanges); !strings.Contains(fmt.Sprint(all), kind) || strings.Contains(fmt.Sprint(own), kind) {
-		t.Errorf("the operator reads %v, and the tenant %v", all, own)
 	}
 }

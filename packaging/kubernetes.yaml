@@ -109,6 +109,9 @@ spec:
       containers:
         - name: qdrouterd
           image: qdrouter
+          env:
+            # The router refuses durable queues. Remove this when the volume "state" is a persistentVolumeClaim.
+            - {name: QDROUTER_STATE_LASTS, value: "no"}
           ports:
             - {name: amqp, containerPort: 5672}
             - {name: monitor, containerPort: 8080}
@@ -127,7 +130,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/qpid-dispatch, readOnly: true}
-            - {name: state, mountPath: /var/lib/qdrouterd}  # the image's STATE_DIRECTORY, for mode interior or edge
+            - {name: state, mountPath: /var/lib/qdrouterd}  # the image's STATE_DIRECTORY
       volumes:
         - name: config
           configMap: {name: qdrouter}

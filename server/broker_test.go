@@ -74,14 +74,14 @@ func TestQueueMetrics(t *testing.T) {
 	if got := start(t, listener).brokerSamples(); got != nil {
 		t.Errorf("without a broker there are %v", got)
 	}
-	got := start(t, listener+section("queue", "name: a")+section("queue", "name: b")).brokerSamples()
+	got := start(t, listener+section("queue", "name: a", "durable: no")+section("queue", "name: b", "durable: no")).brokerSamples()
 	each := len(queueMetrics) // with qdr_queue_info, and without qdr_queue_limit_messages
 	if want := 12 + 2*each; len(got) != want || got[6].Name != "qdr_queue_messages" || got[6+each].Labels[1] != [2]string{"queue", "b"} {
 		t.Errorf("%d samples, want %d: %v", len(got), want, got)
 	}
 }
 
-// A reload removes a queue only when it is empty, and warns about a durable queue that cannot be stored.
+// A reload removes a queue only when it is empty.
 func TestReloadOfQueues(t *testing.T) {
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
 	r := start(t, listener+section("queue", "name: a")+section("queue", "name: b"))
@@ -97,10 +97,6 @@ func TestReloadOfQueues(t *testing.T) {
 	}
 	if strings.Join(got, " ") != "a" {
 		t.Errorf("queues = %v, want a", got)
-	}
-	remarks, err := Check(parse(t, listener+section("queue", "name: a", "durable: yes")))
-	if err != nil || len(remarks) != 1 || !strings.Contains(remarks[0].Error(), "no dataDir") {
-		t.Errorf("remarks = %v, %v, want that there is no dataDir", remarks, err)
 	}
 }
 

@@ -108,7 +108,7 @@ func startWithTemplates(t testing.TB, n int) {
 	for i := range n {
 		text.WriteString(section("queueTemplate", fmt.Sprint("prefix: t", i)))
 	}
-	s, err := New(parse(t, text.String()), Options{})
+	s, err := New(parse(t, text.String()), Options{Development: true})
 	if err != nil {
 		t.Fatal(err)
 	}

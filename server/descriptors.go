@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// storeDescriptors is how many file descriptors the router keeps for each broker that has a dataDir. A cluster member needs about 70 for
+// storeDescriptors is how many file descriptors the router keeps for each broker that has a store. A cluster member needs about 70 for
 // its Raft log, and more for a snapshot and the connections to the other members.
 const storeDescriptors = 256
 

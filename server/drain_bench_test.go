@@ -24,7 +24,7 @@ func BenchmarkBesideDrainingBacklog(b *testing.B) {
 	}
 	conf := section("log", "module: DEFAULT", "enable: error+") + section("broker", "name: b", "dataDir: "+b.TempDir()) +
 		section("queue", "name: q", "maxSize: 0") + section("queue", "name: other") + listenerL
-	s, err := New(parse(b, conf), Options{})
+	s, err := New(parse(b, conf), Options{Development: true})
 	check(err)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup

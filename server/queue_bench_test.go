@@ -99,7 +99,7 @@ func (l *benchClient) produce(n uint32) {
 // receiver. "make profile" runs it.
 func BenchmarkQueue(b *testing.B) {
 	s, err := New(parse(b, section("broker", "name: b")+section("queue", "name: q", "maxSize: 0")+
-		section("listener", "name: l", "host: 127.0.0.1", "port: 0", "authenticatePeer: no")), Options{})
+		section("listener", "name: l", "host: 127.0.0.1", "port: 0", "authenticatePeer: no")), Options{Development: true})
 	if err != nil {
 		b.Fatal(err)
 	}

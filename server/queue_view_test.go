@@ -119,6 +119,9 @@ func TestRequestsAboutDerivedRows(t *testing.T) {
 	if text := r.manage("read --name " + in); json.Unmarshal([]byte(text), &row) != nil {
 		t.Fatal(text)
 	}
+	eventually(t, "the broker is online", func() bool {
+		return strings.Contains(r.manage("read --type router.address --name M0beta/q"), `"subscriberCount": 1`)
+	})
 	actual := func(entityType string) map[string]any {
 		properties := request("QUERY", entityType)
 		properties["omitDerived"] = true

@@ -37,9 +37,6 @@ func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 		if prefix := queuelink.ReservedPrefix(e.Str("name")); prefix != "" {
 			warn(e, "name", "names that start with %q are reserved: rename it, because the broker refuses it unless it is already stored", prefix)
 		}
-		if e.Bool("durable") && !brokers[broker].Has("dataDir") {
-			warn(e, "durable", "the queue is durable, but its broker has no dataDir: its messages are lost when the router stops")
-		}
 		for _, attr := range []string{"deadLetterAddress", "expiryAddress"} {
 			to := e.Str(attr)
 			plain := address.Plain(to)

@@ -62,6 +62,9 @@ func (s *Server) PlanReload(load func() (*config.Config, error)) (r ReloadResult
 	if err != nil {
 		return r, err
 	}
+	if refused := s.home.checkDefaultStores(cfg); len(refused) > 0 {
+		return ReloadResult{}, refused[0]
+	}
 	r.Done = append(r.Done, s.serialChange(cfg)...)
 	if size := cfg.Router().Str("messageMemory"); size != s.current.Router().Str("messageMemory") {
 		r.Done = append(r.Done, "router messageMemory changed to "+formatKiB(uint64(messageMemory(cfg))>>10))

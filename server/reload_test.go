@@ -144,14 +144,3 @@ func TestWhatAStartFindsIsListed(t *testing.T) {
 		r.wantListed(t, "the correction of "+file, "")
 	}
 }
-
-func TestAMistakeOfARequestEndsWithItsEntity(t *testing.T) {
-	t.Parallel()
-	r := start(t, listenerL+section("broker"))
-	for entity, more := range map[string]string{"--type queue --name q": "", "--type queueTemplate --name t": " prefix=p"} {
-		r.manage("create " + entity + more + " durable=yes")
-		r.wantListed(t, entity, `configuration info: .*is not durable: its broker has no dataDir`)
-		r.manage("delete " + entity)
-		r.wantListed(t, "the deletion of "+entity, "")
-	}
-}

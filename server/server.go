@@ -31,10 +31,14 @@ type Options struct {
 	TestHooks bool              // -T (CFG A6)
 	Logs      *logging.Registry // configured by New; if nil, New creates one
 
-	// StateDir is the directory for the state file if the configuration has neither a stateDir nor a dataDir.
+	// StateDir is the state directory if the configuration has no stateDir. Without either, a durable
+	// queue needs a dataDir.
 	StateDir string
+	// CheckLasting, if not nil, returns why a state directory would not outlast the router, or nil.
+	CheckLasting func(dir string) error
 
-	// Development is for a router whose queues nobody has declared. They refuse receivers that ask for a topic, and a new store is expected.
+	// Development is for a router whose queues nobody has declared. They refuse receivers that ask for a
+	// topic, and are in memory unless their broker has a dataDir, where a new store is expected.
 	Development bool
 
 	// A test can simulate the network and the disk.
@@ -67,8 +71,9 @@ type Server struct {
 	ready        chan struct{}
 
 	brokerLimit  atomic.Int64 // the default of a broker's maxMemory
-	storesOnDisk atomic.Int32 // brokers that have a dataDir
+	storesOnDisk atomic.Int32 // brokers that have a store
 
+	home      *home
 	drain     drainState
 	state     stateFile
 	shared    sharedExchange
@@ -110,6 +115,7 @@ var errRequiredListener = errors.New("required listener failed")
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
 		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
+	s.home = findHome(cfg, opts)
 	s.problems = problem.NewList(s.detectProblems)
 	s.issuers.byName = map[string]*issuer.Issuer{}
 	s.drain.requests = make(chan time.Duration, 1)
@@ -143,6 +149,10 @@ func (s *Server) applyConfig() error {
 		return err
 	}
 	if err := s.configureLogs(); err != nil {
+		return err
+	}
+	keepsID, err := s.home.open(s.cfg.Router())
+	if err != nil {
 		return err
 	}
 	own := s.cfg
@@ -202,12 +212,14 @@ func (s *Server) applyConfig() error {
 	s.monitor.Samples, s.monitor.Stalled = s.samples, s.checkStalled
 	s.router.SetProtocolTrace(s.logs.Enabled(logging.Protocol, logging.Trace))
 	s.logRouterStart(rt)
-	s.loadState()
+	s.loadState(keepsID)
 	if s.agent, err = s.newAgent(); err != nil {
 		return err
 	}
 	s.logPolicy(s.cfg.Policy())
-	s.agent.LoadObjects()
+	if err := s.agent.LoadObjects(); err != nil {
+		return err
+	}
 	for _, e := range s.cfg.Of("sslProfile") { // before the brokers, whose cluster members connect at once
 		if err := s.CreateProfile(e); err != nil {
 			return err
@@ -216,7 +228,6 @@ func (s *Server) applyConfig() error {
 	if err := s.agent.LoadQueues(); err != nil {
 		return err
 	}
-	s.router.BrokersLoaded()
 	for _, e := range s.cfg.Of("tracing") {
 		if err := s.SetTracing(e); err != nil {
 			return err
@@ -238,6 +249,10 @@ func (s *Server) applyConfig() error {
 			return err
 		}
 	}
+	if err := s.agent.RestoreChanges(); err != nil {
+		return err
+	}
+	s.router.BrokersLoaded()
 	return nil
 }
 
@@ -363,6 +378,7 @@ func (s *Server) Close() {
 		s.connecting.Wait()
 		s.serving.Wait()
 		s.closeBrokers()
+		s.home.close()
 		s.tracer.close()
 		if s.ownLogs {
 			s.logs.Close()

@@ -67,7 +67,7 @@ type testServer struct {
 
 func start(t *testing.T, conf string) *testServer {
 	t.Helper()
-	return startWithOptions(t, conf, Options{})
+	return startWithOptions(t, conf, Options{StateDir: t.TempDir()})
 }
 
 func startWithOptions(t *testing.T, conf string, o Options) *testServer {

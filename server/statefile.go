@@ -1,10 +1,8 @@
 package server
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,8 +49,8 @@ const (
 func statePaths(cfg *config.Config, defaultDir string) (paths []string) {
 	id := cfg.Router().Str("id")
 	add := func(dir, key string) {
-		if name, sum := url.QueryEscape(id), sha256.Sum256([]byte(key)); dir != "" {
-			paths = append(paths, filepath.Join(dir, fmt.Sprintf("%s-%x%s", name[:min(len(name), 100)], sum[:4], stateSuffix)))
+		if dir != "" {
+			paths = append(paths, filepath.Join(dir, stateName(id, key, stateSuffix)))
 		}
 	}
 	add(cfg.Router().Str(attrStateDir), id)
@@ -64,23 +62,6 @@ func statePaths(cfg *config.Config, defaultDir string) (paths []string) {
 	return paths
 }
 
-// stateProblems returns the errors in the setting stateDir.
-func stateProblems(cfg *config.Config) []*config.Problem {
-	rt := cfg.Router()
-	var text string
-	switch {
-	case !rt.Has(attrStateDir):
-		return nil
-	case router.Mode(rt.Str("mode")) == router.Standalone:
-		text = attrStateDir + " needs mode interior or edge: a standalone router has no other routers' queues to remember"
-	case !rt.IsGiven("id"):
-		text = attrStateDir + " needs an id: a router with a random id cannot find its state file again"
-	default:
-		return nil
-	}
-	return []*config.Problem{rt.Problem(attrStateDir, "ValidationError", text)}
-}
-
 // directoryChanged implements router.Options.DirectoryChanged.
 func (f *stateFile) directoryChanged() {
 	select {
@@ -89,10 +70,11 @@ func (f *stateFile) directoryChanged() {
 	}
 }
 
-// loadState gives the router the directory that it had before its restart.
-func (s *Server) loadState() {
+// loadState gives the router the directory that it had before its restart. A router that does not keep
+// its id could not find that file again.
+func (s *Server) loadState(keepsID bool) {
 	f := &s.state
-	if f.wanted = s.mode() != router.Standalone && s.cfg.Router().IsGiven("id"); !f.wanted {
+	if f.wanted = s.mode() != router.Standalone && keepsID; !f.wanted {
 		return
 	}
 	paths := statePaths(s.cfg, s.opts.StateDir)
@@ -100,7 +82,7 @@ func (s *Server) loadState() {
 		return
 	}
 	f.path = paths[0]
-	i := slices.IndexFunc(paths, func(path string) bool { _, err := os.Stat(path); return err == nil })
+	i := slices.IndexFunc(paths, exists)
 	if i < 0 {
 		return
 	}

@@ -472,7 +472,7 @@ func TestSharedSubscriptionInUseNamesTheCause(t *testing.T) {
 
 func TestBrokerWithUnstoredDurableSubscriptionIsNotDeleted(t *testing.T) {
 	r := start(t, listenerL)
-	r.manage("create --type topic --name news")
+	r.manage("create --type topic --name news durable=no")
 	c := newTopicClient(t, r, "l", "app")
 	c.publish("news", 0) // the broker is online
 	c.subscribe("news", durableSubscription("s"))

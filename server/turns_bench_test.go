@@ -64,7 +64,7 @@ func benchmarkBeside(b *testing.B, load costlyLoad) {
 			b.Fatal(err)
 		}
 	}
-	s, err := New(parse(b, conf), Options{})
+	s, err := New(parse(b, conf), Options{Development: true})
 	check(err)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup

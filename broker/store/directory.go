@@ -59,21 +59,6 @@ func missingJournals(dir string) (names []string) {
 	return names
 }
 
-// makeDir creates dir and its missing parents, and makes their names durable.
-func makeDir(dir string) error {
-	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	parent := filepath.Dir(filepath.Clean(dir))
-	if err := makeDir(parent); err != nil {
-		return err
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	return diskio.SyncDir(parent)
-}
-
 // refuseVanishedFile returns an error if dir has journals but no file. The file is always created
 // first.
 func refuseVanishedFile(dir string) error {

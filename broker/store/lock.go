@@ -16,9 +16,12 @@ import (
 // lockWait is how long to wait for an exiting process to unlock the directory, as in a restart.
 const lockWait = 2 * time.Second
 
-// lockDir locks dir until unlockDir, and writes this process's id to the lock file. If another
+// ErrInUse matches the error for a directory that another process has locked.
+var ErrInUse = errors.New("in use")
+
+// LockDir locks dir until UnlockDir, and writes this process's id to the lock file. If another
 // process holds the lock for longer than lockWait, it returns an error that names that process.
-func lockDir(dir string) (*os.File, error) {
+func LockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
@@ -30,7 +33,7 @@ func lockDir(dir string) (*os.File, error) {
 		}
 	}
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		err = fmt.Errorf("%s is in use by %s", dir, readLockHolder(f))
+		err = fmt.Errorf("%s is %w by %s", dir, ErrInUse, readLockHolder(f))
 	}
 	if err == nil {
 		if err = writeLockHolder(f); diskio.IsNoSpace(err) {
@@ -44,9 +47,9 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// unlockDir unlocks and closes a lock file. Closing alone would keep the lock while a child process
+// UnlockDir unlocks and closes a lock file. Closing alone would keep the lock while a child process
 // that is starting shares the descriptor.
-func unlockDir(f *os.File) error {
+func UnlockDir(f *os.File) error {
 	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // if this fails, closing unlocks
 	return f.Close()
 }

@@ -115,14 +115,14 @@ type builder struct {
 // locks it meanwhile, and fails unless it is empty. The store's file gets its final name only when
 // it is complete.
 func buildStore(dir string, fill func(*builder) error) (err error) {
-	if err := makeDir(dir); err != nil {
+	if err := diskio.MakeDir(dir); err != nil {
 		return err
 	}
-	lock, err := lockDir(dir)
+	lock, err := LockDir(dir)
 	if err != nil {
 		return err
 	}
-	defer unlockDir(lock)
+	defer UnlockDir(lock)
 	if err := checkEmpty(dir); err != nil {
 		return err
 	}

@@ -352,3 +352,11 @@ func TestSizeCountsAllFiles(t *testing.T) {
 		await(t, "the size to equal the used space", func() bool { return s.Stats().Size == 32*mib-disk.Free() })
 	})
 }
+
+func TestReserveSuitsTheDisk(t *testing.T) {
+	for disk, want := range map[int64]int64{0: 128 << 20, 64 << 20: 16 << 20, 1 << 30: 64 << 20, 1 << 40: 128 << 20} {
+		if got := reserveFor(disk); got != want {
+			t.Errorf("a disk of %d MiB has a reserve of %d MiB, want %d", disk>>20, got>>20, want>>20)
+		}
+	}
+}

@@ -29,7 +29,7 @@ type Options struct {
 	// are available from Read.
 	Memory int64
 
-	// Reserve is how many bytes should stay free on the disk; 0 = 128 MiB. See [Store.Full].
+	// Reserve is how many bytes should stay free on the disk; 0 = [reserveFor] its size. See [Store.Full].
 	Reserve int64
 
 	// Free, if not nil, replaces statfs as the source of the free bytes on a directory's disk.
@@ -59,7 +59,7 @@ type Options struct {
 	Fault func(Step) error
 }
 
-func (o Options) withDefaults() Options {
+func (o Options) withDefaults(dir string) Options {
 	if o.Logf == nil {
 		o.Logf = func(string, ...any) {}
 	}
@@ -73,7 +73,8 @@ func (o Options) withDefaults() Options {
 		o.Free = diskio.FreeBytes
 	}
 	if o.Reserve == 0 {
-		o.Reserve = defaultReserve
+		size, _ := diskio.SizeOfDisk(dir) // a fault shows when the files are opened
+		o.Reserve = reserveFor(size)
 	}
 	return o
 }
@@ -98,7 +99,16 @@ const (
 	maxCommitBytes = 8 << 20
 )
 
-const defaultReserve = 128 << 20
+// The bounds of the default reserve. The lower one still lets consumers empty a full store.
+const defaultReserve, minReserve = 128 << 20, 16 << 20
+
+// reserveFor returns how many bytes should stay free on a disk of that size, which is 0 if it is unknown.
+func reserveFor(disk int64) int64 {
+	if disk == 0 {
+		return defaultReserve
+	}
+	return min(max(disk/16, minReserve), defaultReserve)
+}
 
 // ErrClosed is the result of operations after Close.
 var ErrClosed = errors.New("the store is closed")
@@ -171,10 +181,10 @@ type messageRef struct {
 
 // Open opens the store in dir, and creates it if necessary. The directory is locked until Close.
 func Open(dir string, o Options) (*Store, error) {
-	if err := makeDir(dir); err != nil {
+	if err := diskio.MakeDir(dir); err != nil {
 		return nil, err
 	}
-	s := &Store{dir: dir, opt: o.withDefaults(), wake: make(chan struct{}, 1), quit: make(chan struct{}), stopped: make(chan struct{})}
+	s := &Store{dir: dir, opt: o.withDefaults(dir), wake: make(chan struct{}, 1), quit: make(chan struct{}), stopped: make(chan struct{})}
 	c, err := s.open()
 	if err != nil {
 		s.closeFiles()
@@ -191,7 +201,7 @@ func Open(dir string, o Options) (*Store, error) {
 // open locks the directory, opens the file and the journals, and recovers the journals' commits. It
 // returns the committer, not yet running. After an error, the caller must call closeFiles.
 func (s *Store) open() (c *committer, err error) {
-	if s.lock, err = lockDir(s.dir); err != nil {
+	if s.lock, err = LockDir(s.dir); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(checkFinished(s.dir), refuseVanishedFile(s.dir)); err != nil {
@@ -249,7 +259,7 @@ func (s *Store) closeFiles() error {
 		errs = append(errs, s.dirFile.Close())
 	}
 	if s.lock != nil {
-		errs = append(errs, unlockDir(s.lock))
+		errs = append(errs, UnlockDir(s.lock))
 	}
 	return errors.Join(errs...)
 }

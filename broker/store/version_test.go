@@ -94,7 +94,7 @@ func TestANewerJournalIsRefusedAndKept(t *testing.T) {
 // An older release must refuse the directory by the version in the file, because it may misread newer journals.
 func TestANewerCommitRaisesTheVersionOfTheFile(t *testing.T) {
 	dir := t.TempDir()
-	s := &Store{dir: dir, opt: Options{}.withDefaults()}
+	s := &Store{dir: dir, opt: Options{}.withDefaults(dir)}
 	c, err := s.open()
 	if err != nil {
 		t.Fatal(err)

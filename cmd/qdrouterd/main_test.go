@@ -11,13 +11,18 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/Azure/go-amqp"
+
 	"qdrouter/internal/testkit/testsize"
+	"qdrouter/tools/cli"
+	"qdrouter/tools/tool"
 )
 
 // binary is the program under test, built once. etc is the directory of its default configuration.
@@ -89,6 +94,9 @@ func start(t *testing.T, args ...string) *proc {
 
 func startCommand(t *testing.T, cmd *exec.Cmd) *proc {
 	t.Helper()
+	if cmd.Env == nil { // the tests' routers have one id, and so would share a default store
+		cmd.Env = append(os.Environ(), "STATE_DIRECTORY="+filepath.Join(os.Getenv("STATE_DIRECTORY"), t.Name()))
+	}
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -275,6 +283,64 @@ func TestSignals(t *testing.T) {
 				t.Errorf("exited with %s, want %s", got, tt.status)
 			}
 		})
+	}
+}
+
+// CFG A27
+func TestFirstSignalDrainsAndSecondStops(t *testing.T) {
+	t.Parallel()
+	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
+		conf := strings.Replace(onFreePort, "router {", "router {\n drainOnSigterm: yes\n drainTimeoutSeconds: 3600", 1)
+		p := start(t, "-c", writeTempFile(t, "c.conf", conf))
+		client, err := amqp.Dial(t.Context(), "amqp://"+p.awaitLog(`Listening on (\S+)`)[1], nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.signal(signal)
+		p.awaitLog("(?i)drain")
+		p.signal(signal)
+		p.wait()
+		client.Close()
+	}
+}
+
+// CFG A32
+func TestWhichStateDirectoriesLast(t *testing.T) {
+	t.Setenv("STATE_DIRECTORY", "/proc/default")
+	for _, tt := range []struct{ rule, dir, want string }{
+		{"", "/absent", ""},
+		{"no", "/proc/default", "not on a persistent volume"},
+		{"no", "/proc/other", ""},
+		{"if-mounted", "/proc/default", ""},
+		{"if-mounted", "/absent/state", "no volume is mounted"},
+		{"maybe", "/proc/default", "must be yes, no or if-mounted"},
+	} {
+		t.Setenv(envStateLasts, tt.rule)
+		if err := checkLasting(tt.dir); runtime.GOOS == "linux" && ((err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want)) {
+			t.Errorf("%s with %q: %v, want %q", tt.dir, tt.rule, err, tt.want)
+		}
+	}
+}
+
+// The README's first queue.
+func TestCreatedQueueSurvivesAKill(t *testing.T) {
+	t.Parallel()
+	path := writeTempFile(t, "c.conf", "listener {\n host: 127.0.0.1\n port: 0\n}\n")
+	for _, requests := range [][]string{{"create --type queue --name orders", "send orders hello"}, {"receive orders"}} {
+		p := start(t, "-c", path)
+		at := p.awaitLog(`Listening on (\S+)`)[1]
+		var out strings.Builder
+		for _, request := range requests {
+			out.Reset()
+			if tool.Qdmanage("test").Main(strings.Fields("-b "+at+" "+request), cli.Streams{Out: &out, Err: &out}) != 0 {
+				t.Fatalf("%s: %s", request, &out)
+			}
+		}
+		if len(requests) == 1 && out.String() != "hello\n" {
+			t.Errorf("received %q", &out)
+		}
+		p.signal(syscall.SIGKILL)
+		p.wait()
 	}
 }
 

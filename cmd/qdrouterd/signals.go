@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-// handleSignals handles signals until ctx ends. SIGHUP calls reload. The first SIGTERM calls terminate.
-// Every other signal calls cancel, even while a reload is blocked resolving host names.
-// The returned channel reports whether the signal was SIGINT (CFG A12).
+// handleSignals handles signals until ctx ends. SIGHUP calls reload. The first SIGTERM or SIGINT calls
+// terminate. Every other signal calls cancel, even while a reload is blocked resolving host names.
+// The returned channel reports whether the last of those signals was SIGINT (CFG A12).
 func handleSignals(ctx context.Context, cancel, terminate, reload func()) (interrupted <-chan bool) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGINT, syscall.SIGHUP)
@@ -26,22 +26,21 @@ func handleSignals(ctx context.Context, cancel, terminate, reload func()) (inter
 		}
 	}()
 	go func() {
-		terminating := false
+		var last os.Signal
+		defer func() { result <- last == syscall.SIGINT }()
 		for {
 			select {
 			case <-ctx.Done():
-				result <- false
 				return
 			case s := <-signals:
-				if s == syscall.SIGTERM && !terminating {
-					terminating = true
-					go terminate() // it waits for the core
-					continue
-				}
 				if s != syscall.SIGHUP {
-					result <- s == syscall.SIGINT
-					cancel()
-					return
+					if last == nil && s != syscall.SIGQUIT {
+						go terminate() // it waits for the core
+					} else {
+						cancel()
+					}
+					last = s
+					continue
 				}
 				select {
 				case reloadPending <- struct{}{}:

@@ -18,7 +18,7 @@ type itemKind byte
 const (
 	itemHave       itemKind = iota + 1 // list id, stamp, flag site: the sender's state of a list
 	itemSummaryEnd                     // flag: the sender accepts no lists; with a site, the sum of the sites' lists
-	itemBegin                          // header, stamp, time at which it was forgotten, flag: all entries follow, and not only changes; flags site and online
+	itemBegin                          // header, stamp, time at which it was forgotten, flag: all entries follow, and not only changes; flags site, online and default store
 	itemEntry                          // key, entry
 	itemRemoval                        // key
 	itemCommit                         // the list that itemBegin has started is complete
@@ -126,7 +126,7 @@ func appendBegin(b []byte, l *list, whole, online bool) []byte {
 	f = appendFlag(append(binary.AppendUvarint(f, l.Term), byte(l.Author)), l.Dispensable)
 	f = appendStamp(appendTexts(appendTexts(f, l.Logs), l.Follows), l.stamp)
 	f = appendFlag(binary.AppendUvarint(f, uint64(l.forgottenAt)), whole)
-	return appendItem(b, itemBegin, appendFlag(appendFlag(f, l.site), online))
+	return appendItem(b, itemBegin, appendFlag(appendFlag(appendFlag(f, l.site), online), l.DefaultStore))
 }
 
 // pieceSize is the approximate limit, in bytes, of each slice that encodeEntries returns.
@@ -277,6 +277,6 @@ func (r *reader) begin() *update {
 		},
 		stamp: r.stamp(), forgottenAt: int64(r.number()), whole: r.flag(), entries: map[Key]*Entry{},
 	}
-	u.site, u.online = r.lateFlag(), r.lateFlag()
+	u.site, u.online, u.DefaultStore = r.lateFlag(), r.lateFlag(), r.lateFlag()
 	return u
 }

@@ -12,7 +12,7 @@ import (
 type Location struct {
 	Host   queuelink.Host // the broker and its router; for a cluster, its leader
 	Online bool
-	Stores bool // the broker has a dataDir or is a cluster
+	Stores bool // the broker has a dataDir or is a cluster; a default store does not count
 
 	Listed     bool // set by Locate: the broker lists the name itself, not only a matching template
 	Replicated bool // set by Locate: the name has, or is to have, replicas at other sites
@@ -37,7 +37,7 @@ func (d *Directory) noteShardGone(l *list, key Key) {
 }
 
 func (d *Directory) locationOf(l *list) Location {
-	at := Location{Host: l.Host, Stores: l.Author == byBroker && !l.inMemory()}
+	at := Location{Host: l.Host, Stores: l.Author == byBroker && !l.inMemory() && !l.DefaultStore}
 	if online := d.serving[l.ID]; len(online) > 0 {
 		at.Online = true
 		if !slices.Contains(online, l.Host) {

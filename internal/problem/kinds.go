@@ -37,7 +37,6 @@ const (
 	ReloadFailed      Kind = "reload-failed"
 	RestartNeeded     Kind = "restart-needed"
 	Configuration     Kind = "configuration"
-	UnsavedChanges    Kind = "unsaved-changes"
 	ConnectionLimit   Kind = "connection-limit"
 	HandshakeLimit    Kind = "handshake-limit"
 	CredentialsFile   Kind = "credentials-file"
@@ -78,7 +77,6 @@ const (
 	StoreDamaged   Kind = "store-damaged"
 	BrokerMemory   Kind = "broker-memory"
 	Quota          Kind = "quota"
-	NoConnector    Kind = "missing-connector"
 	BridgeDown     Kind = "bridge-down"
 	ReplicaStale   Kind = "replica-stale"
 	PromotionWaits Kind = "promotion-waits"
@@ -164,8 +162,6 @@ var Kinds = []Description{
 		Remedy: "restart the router"},
 	{Kind: Configuration, Meaning: "A setting is probably a mistake, or has no effect",
 		Remedy: "correct the setting, and reload the configuration"},
-	{Kind: UnsavedChanges, Meaning: "A restart would undo changes that management requests have made",
-		Remedy: "to keep them, copy the output of qdmanage export --unsaved into that router's configuration file"},
 	{Kind: ConnectionLimit, Meaning: "Connections are refused at `maxConnections`, or for lack of file descriptors", Report: "-c",
 		Remedy: "find the client that leaks connections, or raise the limit"},
 	{Kind: HandshakeLimit, Meaning: "New connections wait, because the router has its maximum of handshakes in progress", Report: "--failures",
@@ -226,8 +222,6 @@ var Kinds = []Description{
 		Remedy: "consume messages, or raise maxMemory"},
 	{Kind: Quota, Meaning: "A user or tenant has used 75% of a quota, or a request was refused at a limit", Report: "--queues",
 		Remedy: "consume messages, delete queues or raise the quota"},
-	{Kind: NoConnector, Meaning: "The connector of a replication bridge does not exist", Report: "--replication",
-		Remedy: "add the connector to the configuration file and reload it; a restart loses a connector that qdmanage has created"},
 	{Kind: BridgeDown, Meaning: "A replication bridge is not running", Report: "--replication", Doctor: Strict,
 		Remedy: "restore the other site or the path to it, or remove the cause that the bridge names"},
 	{Kind: ReplicaStale, Meaning: "A replica no longer follows its queue", Report: "--replication", Doctor: Strict,

@@ -53,6 +53,28 @@ type podSpec struct {
 	}
 }
 
+func TestChartRefusesADurableQueueWithoutAVolume(t *testing.T) {
+	for values, refused := range map[string]bool{
+		`extraConfig: "queue {\n name: q\n}"`:                            true,
+		`extraConfig: "topicTemplate { prefix: ${P}; durable: yes }"`:    true,
+		`extraConfig: "queue { name: ${POD_NAME}; durable: no }"`:        false,
+		`extraConfig: "# queue { name: q }"`:                             false,
+		`extraConfig: "broker { dataDir: /volume }\nqueue { name: q }"`:  false,
+		`{extraConfig: "queue { name: q }", queues: {persistent: true}}`: false,
+	} {
+		all, err := renderChart(t, values)
+		if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "durable: no")) {
+			t.Errorf("%s: %v, want a refusal: %t", values, err, refused)
+		}
+		if err == nil {
+			env := fmt.Sprint(all["StatefulSet/router"].Spec.Template.Spec.Containers[0].Env)
+			if strings.Contains(env, "{QDROUTER_STATE_LASTS no}") == strings.Contains(values, "persistent") {
+				t.Errorf("%s: the environment is %s", values, env)
+			}
+		}
+	}
+}
+
 // renderChart returns the manifests of the release "router" by KIND/NAME. Each of values is the text of one file.
 func renderChart(t *testing.T, values ...string) (map[string]manifest, error) {
 	var stderr strings.Builder

@@ -113,9 +113,9 @@ func fileOf(head client.Map, items []any, unsaved bool) (file *configtext.File, 
 	file = &configtext.File{ExpandsEnv: field(head, "expandEnv") == true}
 	title := "The running configuration of router %s."
 	if unsaved && len(items) == 0 {
-		title = "Router %s has no changes that a restart would undo."
+		title = "Router %s has nothing that its configuration file and its stores lack."
 	} else if unsaved {
-		title = "The changes that a restart of router %s would undo. Copy them into its configuration file."
+		title = "The changes at router %s that are not in its configuration file."
 	}
 	file.Comments = []string{fmt.Sprintf(title, head.Text("router"))}
 	if file.ExpandsEnv {

@@ -81,7 +81,7 @@ func (d *diagnosis) explainVolatileShard() {
 		if durable >= 0 && len(d.topics) == 0 && q.live() && !q.isTrue("durable") {
 			r := q.reason(codeVolatile, severityNormal, "The queue %s is durable at router %s, but its shard at router %s is in memory, where a restart loses accepted messages",
 				d.address, d.queues[durable].at.router, q.at.router) // --doctor reports the conflict
-			r.next = q.at.conflictStep("make the one in memory durable, which needs a dataDir, or delete it")
+			r.next = q.at.conflictStep("delete the one in memory, or create it again as a durable queue")
 			d.add(r)
 		}
 	}

@@ -71,7 +71,7 @@ func (t *clusterTool) backup(ctx context.Context, path, name string) error {
 	return nil
 }
 
-// chooseBroker checks the name of a broker, or finds the only one that has a dataDir.
+// chooseBroker checks the name of a broker, or finds the only one that has a store.
 func (t *clusterTool) chooseBroker(ctx context.Context, name string) (string, error) {
 	table, err := t.agent.Query(ctx, config.LongName("broker"), []string{"name", "dataDir"}, 0)
 	if err != nil {
@@ -87,9 +87,9 @@ func (t *clusterTool) chooseBroker(ctx context.Context, name string) (string, er
 	case slices.Contains(stored, name):
 		return name, nil
 	case len(stored) == 0:
-		return "", client.Failf("BackupError", "The router has no broker with a dataDir; queues in memory cannot be backed up")
+		return "", client.Failf("BackupError", "The router has no broker with a store; queues in memory cannot be backed up")
 	case name != "":
-		return "", client.Failf("BackupError", "The router has no broker %s with a dataDir; it has %s", name, strings.Join(stored, ", "))
+		return "", client.Failf("BackupError", "The router has no broker %s with a store; it has %s", name, strings.Join(stored, ", "))
 	case len(stored) > 1:
 		return "", client.Failf("BackupError", "The router has several brokers: choose one of %s with --broker", strings.Join(stored, ", "))
 	}

@@ -48,7 +48,7 @@ func Qdmanage(version string) *cli.Command {
 	var export manage.ExportOptions
 	exportFlags := cli.NewFlags()
 	exportFlags.StringVar(&export.Format, "format", "conf", "print the configuration in `FORMAT`: conf or yaml (default conf)")
-	exportFlags.BoolVar(&export.Unsaved, "unsaved", false, "print only the changes that a restart would undo")
+	exportFlags.BoolVar(&export.Unsaved, "unsaved", false, "print only the changes that neither the file nor a store has")
 	cli.MarkAdded(exportFlags, "format", "unsaved")
 
 	values := connection.Values()

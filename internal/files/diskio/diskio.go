@@ -5,6 +5,7 @@ package diskio
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"syscall"
 )
 
@@ -51,4 +52,19 @@ func retryInterrupted(call func() error) error {
 			return err
 		}
 	}
+}
+
+// MakeDir creates dir and its missing parents, and makes their names durable.
+func MakeDir(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	parent := filepath.Dir(filepath.Clean(dir))
+	if err := MakeDir(parent); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return SyncDir(parent)
 }

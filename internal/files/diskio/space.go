@@ -49,3 +49,11 @@ func Preallocate(f *os.File, start, end int64) error {
 	}
 	return nil // any other fault of the disk shows in the write
 }
+
+// SizeOfDisk returns the size in bytes of the file system of path.
+func SizeOfDisk(path string) (int64, error) {
+	var fs syscall.Statfs_t
+	err := syscall.Statfs(path, &fs)
+	fs.Bavail = fs.Blocks
+	return freeBytes(&fs), err
+}

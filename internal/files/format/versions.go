@@ -8,6 +8,9 @@ const Queues = 5
 // record gets content that this release would misread, and give only such a record the new number.
 const Records = 1
 
+// Changes is the highest version of the files with the changes of management requests that this release reads and writes.
+const Changes = 1
+
 // Cluster is the newest version of the cluster protocol that this program speaks. It covers everything that members exchange:
 // the handshake, log entries and snapshots. Raise it when older members could not read something new, and guard the new thing with
 // cluster.Member.RequireVersion. Protocol version N carries the queue formats up to version N.

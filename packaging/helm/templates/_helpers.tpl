@@ -73,6 +73,14 @@
 {{- if and .Values.queues.persistent (eq (int .Values.replicas) 2) (not .Values.config) }}
 {{- fail "queues.persistent needs 1 replica, or 3 or more: a cluster of two stops when either member does" }}
 {{- end }}
+{{- $sections := regexReplaceAll "(?m)^\\s*#.*$|\\$\\{[^}]*\\}" (print .Values.config "\n" .Values.extraConfig) "" }}
+{{- if not (or .Values.queues.persistent (regexMatch "dataDir|stateDir" $sections)) }}
+{{- range regexFindAll "(?m)^\\s*(queue|topic)(Template)?\\s*\\{[^}]*" $sections -1 }}
+{{- if or (not (contains "durable" .)) (regexMatch "(?i)durable\\W*(yes|true|on|1)\\b" .) }}
+{{- fail "a durable queue or topic needs a volume: set queues.persistent, or give its section durable: no" }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if and (not .Values.tls.plaintext) (not .Values.tls.secretName) }}
 {{- fail "tls.plaintext=false needs tls.secretName, or clients have no port" }}
 {{- end }}

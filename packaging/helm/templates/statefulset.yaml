@@ -61,8 +61,12 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: STATE_DIRECTORY  # for a router without a dataDir
+            - name: STATE_DIRECTORY
               value: {{ if .Values.queues.persistent }}/var/lib/qdrouterd{{ else }}/var/lib/qdrouter-state{{ end }}
+            {{- if not .Values.queues.persistent }}
+            - name: QDROUTER_STATE_LASTS  # the router refuses a durable queue without a dataDir
+              value: "no"
+            {{- end }}
             {{- range .Values.env }}
             - {{ include "qdrouter.value" . }}
             {{- end }}

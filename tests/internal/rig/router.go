@@ -129,6 +129,7 @@ func Run(t testing.TB, cmd *exec.Cmd) *Router {
 	if err != nil {
 		t.Fatal(err)
 	}
+	giveOwnState(cmd)
 	cmd.Stdout, cmd.Stderr = in, in
 	cmd.SysProcAttr = childAttributes(syscall.SIGTERM)
 	if err := cmd.Start(); err != nil {

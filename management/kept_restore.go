@@ -1,0 +1,238 @@
+package management
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/config"
+	"qdrouter/internal/access"
+	"qdrouter/management/internal/keptfile"
+	"qdrouter/management/internal/sections"
+)
+
+// This file repeats the kept changes at a start (MG 4.15), with the operations of requests.
+
+// readChanges reads the changes on disk.
+func (a *Agent) readChanges() error {
+	dir, err := a.server.ChangesDir(false)
+	if err != nil || dir == "" {
+		return err
+	}
+	kept := &a.kept
+	kept.dir, kept.hasStore = keptfile.Dir(dir), true
+	all, err := kept.dir.Read(func(typeName string) bool { return a.kindOf(typeName) != nil })
+	for _, c := range all {
+		kept.onDisk[sectionID{a.kindOf(c.Type), c.Key}], kept.last = c, max(kept.last, c.Number)
+	}
+	return err
+}
+
+// RestoreChanges repeats the kept changes to all entities but the core objects, which [Agent.LoadObjects]
+// has restored, and opens the default stores whose brokers have no section. The caller has applied the
+// whole configuration. It fails only if a broker cannot be opened.
+func (a *Agent) RestoreChanges() error {
+	a.lock()
+	defer a.unlock()
+	for _, name := range a.server.BrokersWithDefaultStores() {
+		id := sectionID{a.kindOf("broker"), "broker/" + name}
+		if c := a.kept.onDisk[id]; c == nil || c.Section != "" {
+			if err := a.restoreBroker(name); err != nil {
+				return err
+			}
+		}
+	}
+	err := a.repeatChanges(func(k *entityKind) bool { return !k.hasObjects() })
+	a.updateLists()
+	a.kept.hasStore = a.kept.hasStore || a.hasStore() // so that keepChanges need not look at every entity
+	_ = a.keepChanges()                               // each failure is listed
+	return err
+}
+
+// restoreBroker creates a broker with default settings, unless it exists.
+func (a *Agent) restoreBroker(name string) error {
+	id := sectionID{a.kindOf("broker"), "broker/" + name}
+	if a.entity(id.key) != nil {
+		return nil
+	}
+	err := a.runOwn(id.kind, opCreate, "", amqp.Map{{Key: "name", Value: name}})
+	a.kept.restored[id] = true
+	return err
+}
+
+// repeatChanges repeats the kept changes to some types of entity: first the deletions, and then the
+// others, each after those that it may refer to. A change is dropped if its entity's section has been
+// added, edited or removed since. One that fails stays on disk, and is listed as a problem.
+func (a *Agent) repeatChanges(ofKind func(*entityKind) bool) error {
+	onDisk := a.kept.onDisk
+	ids := slices.DeleteFunc(slices.Collect(maps.Keys(onDisk)), func(id sectionID) bool { return !ofKind(id.kind) })
+	rank := func(id sectionID) int {
+		if onDisk[id].Attributes == nil {
+			return -slices.Index(a.kinds, id.kind)
+		}
+		return slices.Index(a.kinds, id.kind)
+	}
+	slices.SortFunc(ids, func(x, y sectionID) int {
+		return cmp.Or(rank(x)-rank(y), cmp.Compare(onDisk[x].Number, onDisk[y].Number))
+	})
+	for _, id := range ids {
+		c, before := onDisk[id], len(a.kept.touched)
+		if c.Section != digestOf(a.writtenSection(id)) {
+			a.infof("The section of %s has changed in the file, so it replaces what a request had set", id.key)
+			a.kept.touch(id)
+			continue
+		}
+		if err := a.repeatChange(id, c); err != nil {
+			err = fmt.Errorf("%s. Correct the cause and restart the router, or delete the file %s", oneLine(err), a.kept.dir.PathOf(c))
+			if id.kind.Name == "broker" && c.Attributes != nil { // its queues' names must not become plain addresses
+				return fmt.Errorf("cannot restore the %s: %w", id.key, err)
+			}
+			a.kept.touched = a.kept.touched[:before]
+			a.noteAttempt(findingKey{notKept, id.key}, "", "restore the change to", err)
+			continue
+		}
+		a.kept.touch(id)
+		a.kept.restored[id] = c.Attributes != nil
+	}
+	return nil
+}
+
+// repeatChange gives an entity the settings of a kept change, or deletes it.
+func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
+	k, identity := id.kind, id.key
+	exists := a.entity(identity) != nil
+	if k.hasObjects() {
+		identity, exists = a.fromFile.identity[id], a.isFileObjectRunning(id)
+	} else if k.isOfBroker() {
+		exists = k.selected(a, viewer{}, "identity", identity).Len() > 0
+	}
+	given, err := c.Given()
+	if err != nil {
+		return err
+	}
+	if exists && given != nil && k.Allows(opUpdate) && a.runOwn(k, opUpdate, identity, withResets(given, a.writtenSection(id))) == nil {
+		return nil
+	}
+	if exists {
+		err = a.runOwn(k, opDelete, identity, nil)
+	}
+	if err != nil || given == nil {
+		return err
+	}
+	if broker, _ := given.Get("broker"); broker == config.BrokerName {
+		if err := a.restoreBroker(config.BrokerName); err != nil {
+			return err
+		}
+	}
+	if !sections.IsListed(k.Name) {
+		return a.runOwn(k, opCreate, "", given)
+	}
+	e, err := a.normalize(k.EntityType, fromAMQP(given).(map[string]any))
+	if err == nil {
+		_, err = a.assignBroker(e)
+	}
+	if err != nil {
+		return err
+	}
+	by := payer{c.Tenant, c.User}
+	a.requested.nodes[id] = by
+	if k.Name == "subscription" {
+		return a.applySubscription(e, by)
+	}
+	return a.declareQueue(e, by)
+}
+
+// withResets adds a null, which restores the default in an UPDATE, for each attribute that only the section has.
+func withResets(given amqp.Map, section *config.Entity) amqp.Map {
+	all := slices.Clone(given)
+	if section != nil {
+		for name := range section.Given {
+			if _, has := given.Get(name); !has {
+				all = append(all, amqp.MapEntry{Key: name})
+			}
+		}
+	}
+	return all
+}
+
+// runOwn runs an operation as an operator's request would, without its audit. A CREATE needs no identity.
+func (a *Agent) runOwn(k *entityKind, op, identity string, body amqp.Map) error {
+	req := &Request{Properties: amqp.Map{{Key: "operation", Value: op}, {Key: "type", Value: k.LongName}}, Body: body,
+		requester: &access.Requester{Permissions: access.All}, force: true}
+	if name, named := body.Get("name"); op != opCreate {
+		req.Properties = append(req.Properties, amqp.MapEntry{Key: "identity", Value: identity})
+	} else if named {
+		req.Properties = append(req.Properties, amqp.MapEntry{Key: "name", Value: name})
+	}
+	var resp Response
+	if k.isCore() {
+		resp = a.handleCore(k, op, req)
+	} else {
+		resp = a.handleStored(op, req)
+	}
+	if resp.Status >= 300 {
+		return errors.New(resp.Description)
+	}
+	return nil
+}
+
+// An identical CREATE succeeds once for an entity that the start has restored, because a controller
+// that creates its entities after each restart cannot know that this router has kept them.
+
+// repeatsObject returns the answer to a CREATE that repeats a restored core object, or nil.
+func (a *Agent) repeatsObject(k *entityKind, req *Request) any {
+	if len(a.kept.restored) == 0 || !k.hasObjects() || req.internal || req.forQueue {
+		return nil
+	}
+	e := objectOfRequest(k, req, cmp.Or(req.text("name"), attributeText(req, "name")))
+	id := sectionID{k, sectionKey(e)}
+	object := a.requested.byKey[id]
+	if !a.kept.restored[id] || !sameSettings(e, a.requested.objects[object].entity(k)) {
+		return nil
+	}
+	delete(a.kept.restored, id)
+	reply, _ := coreRead(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: object.identity}}})
+	return reply
+}
+
+// repeatsStored returns the restored entity of the agent's store that a CREATE of c repeats, or nil.
+func (a *Agent) repeatsStored(k *entityKind, c *config.Entity) *entity {
+	if len(a.kept.restored) == 0 || k.Name == "dummy" {
+		return nil
+	}
+	if c.HasBroker() {
+		_, _ = config.AssignBroker(c, a.brokers()) // the CREATE reports an error
+	}
+	id := sectionID{k, sectionKey(c)}
+	e := a.entity(id.key)
+	if !a.kept.restored[id] || e == nil || !sameSettings(c, e.config) {
+		return nil
+	}
+	delete(a.kept.restored, id)
+	return e
+}
+
+// repeatsNode returns the identity of the restored entity of a broker that a CREATE repeats, or "". One
+// in a store counts as restored until a request creates or updates it.
+func (a *Agent) repeatsNode(k *entityKind, req *Request) string {
+	e, err := a.requestedEntity(k, req)
+	if err != nil {
+		return ""
+	}
+	if owner, _ := config.AssignBroker(e, a.brokers()); owner == nil {
+		return ""
+	}
+	id := sectionID{k, sectionKey(e)}
+	q, exists := a.nodeOf(k, e.Str("broker"), e.Str("name"))
+	_, requested := a.requested.nodes[id]
+	if !exists || !a.matchesSection(&q.Definition, e) {
+		return ""
+	}
+	if d, defined := a.judgeQueue(k, e.Str("broker"), &q); a.kept.restored[id] || (defined && d.section == nil && q.Definition.Durable && !requested) {
+		return id.key
+	}
+	return ""
+}
