@@ -16,7 +16,7 @@ var routerTypes = []EntityType{
 		}},
 		Attributes: []Attribute{
 			{Name: "id", Type: String, Wire: "string", Nullable: true, Create: true, Head: "Router Id",
-				Description: "unique name of the router in its network, also sent as the container id of every connection. At most 127 characters, without white space. Defaults to a random id"},
+				Description: "unique name of the router in its network, also sent as the container id of every connection. At most 127 characters, without white space. Defaults to a random id, which the router keeps in its state directory"},
 			{Name: "mode", Type: Enum, Enum: []string{"standalone", "interior", "edge"}, Wire: "string", Default: "standalone", Create: true, Head: "Mode",
 				Description: "operating mode. standalone: a single router; interior: a member of a router network; edge: connects to an interior router"},
 			{Name: "area", Type: String, Wire: "string", Nullable: true, Default: int64(0), Head: "Area",

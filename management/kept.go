@@ -9,11 +9,11 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
-	"qdrouter/management/internal/keptfile"
+	"qdrouter/management/keptfile"
 	"qdrouter/management/internal/sections"
 )
 
-// This file keeps on disk what requests have changed and no broker's store has (MG 4.15). The rule:
+// This file keeps on disk what requests have changed and no broker's store has (MG 4.16). The rule:
 // for each entity that lasts, the disk has its difference from the file, and nothing if there is none.
 // An operation only names the entities that it has touched; changeOf compares them.
 

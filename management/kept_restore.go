@@ -10,11 +10,11 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
-	"qdrouter/management/internal/keptfile"
+	"qdrouter/management/keptfile"
 	"qdrouter/management/internal/sections"
 )
 
-// This file repeats the kept changes at a start (MG 4.15), with the operations of requests.
+// This file repeats the kept changes at a start (MG 4.16), with the operations of requests.
 
 // readChanges reads the changes on disk.
 func (a *Agent) readChanges() error {

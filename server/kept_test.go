@@ -25,7 +25,7 @@ func (r *testServer) sections() string {
 	return strings.Join(all, "\n")
 }
 
-// MG 4.15
+// MG 4.16
 func TestWhichChangesLastThroughARestart(t *testing.T) {
 	t.Parallel()
 	const (

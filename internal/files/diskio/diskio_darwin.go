@@ -29,3 +29,6 @@ func createUnnamed(string) (*os.File, error) { return nil, errors.ErrUnsupported
 func link(*os.File, string) error { return errors.ErrUnsupported }
 
 func freeBytes(fs *syscall.Statfs_t) int64 { return int64(fs.Bavail) * int64(fs.Bsize) }
+
+// IsOnRootMount is needed only in the container image, which runs on Linux.
+func IsOnRootMount(string) bool { return false }
