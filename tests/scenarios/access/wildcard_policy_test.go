@@ -14,7 +14,7 @@ import (
 func TestLinkRoutedWildcardObeysPolicy(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		far := Standalone(t, EventsTemplate)
+		far := NewRouter(t, "Far", "standalone", []string{EventsTemplate})
 		r := Standalone(t, VhostPolicy, Section("linkRoute", Attributes{"prefix": "events", "direction": "out", "connection": "far"}),
 			Section("connector", Attributes{"name": "far", "host": "127.0.0.1", "port": far.Listen(Attributes{"role": "broker"}), "role": "route-container"}))
 		words, listed := r.Group("words", "normal", `"sourcePattern": "events.*"`), r.Group("listed", "normal", `"sources": "events.#"`)
