@@ -55,9 +55,11 @@ func (t *translator) stripSkupper(s *section) bool {
 		if a := s.take("proxyProfile"); a != nil {
 			refuse(a.line, a.name, noProxies)
 		}
-		if a := s.get("role"); a != nil && skupperRoles[fmt.Sprint(a.value)] != "" {
-			refuse(a.line, a.name, skupperRoles[fmt.Sprint(a.value)])
-			s.take(a.name)
+		if a := s.get("role"); a != nil {
+			if why := skupperRoles[fmt.Sprint(a.value)]; why != "" {
+				refuse(a.line, a.name, why)
+				s.take(a.name)
+			}
 		}
 	}
 	return true

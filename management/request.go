@@ -71,7 +71,7 @@ func (r *Request) isDirected() bool { return r.namesRouter || r.requester.Direct
 // replyHeader is the encoded header section of a reply, with only durable = false (MG 2.2).
 var replyHeader = []byte{0x00, 0x53, 0x70, 0xc0, 0x02, 0x01, 0x42}
 
-// append is Append that charges the encoding of a table to memory.
+// append appends the reply message for req to b, and charges the encoding of a table to memory.
 func (r *Response) append(b []byte, req *Request, memory *requestMemory) []byte {
 	start := len(b)
 	b = append(b, replyHeader...)

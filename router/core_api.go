@@ -18,7 +18,7 @@ type Core struct{ core *core }
 // the router is closed, f does not run.
 func (r *Router) InCore(f func(*Core)) { r.callCore(func(co *core) { f(&Core{co}) }) }
 
-// nextIdentity returns the next value of the counter that links and configured entities share.
+// NextIdentity returns the next value of the counter that links and configured entities share.
 func (k *Core) NextIdentity() uint64 { return k.core.nextIdentity() }
 
 // Logf writes to the log of the ROUTER_CORE module.

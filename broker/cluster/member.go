@@ -75,7 +75,7 @@ type Options struct {
 	SyncFault func() error
 	Clock     func() time.Time
 
-	oldestVersion int // for tests: the oldest protocol version that the member accepts; 0 = the usual one
+	oldestVersion int // the oldest protocol version that the member accepts, if a test has lowered it; otherwise 0
 
 	Store store.Options // options of the member's store; Interval, Indexed, Replica and CompactionTurn are ignored
 	Logf  func(format string, args ...any)

@@ -49,7 +49,7 @@ type Status struct {
 
 	Damage       damageLevel `json:",omitempty"` // how badly its store is damaged
 	AwaitsResync bool        `json:",omitempty"` // its store had corrupt records when it was opened, which may be gone by now
-	Intact       bool        `json:",omitempty"` // its store has passed its checks
+	Intact       bool        `json:",omitempty"` // the member's store has passed its checks
 	Compacting   bool        `json:",omitempty"` // it compacts its store, or is about to
 
 	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its store is not open

@@ -71,7 +71,7 @@ func fetchConfiguration(ctx context.Context, agent *client.Agent, unsaved bool) 
 			{Key: "type", Value: "org.amqp.management"}, {Key: "name", Value: "self"}, {Key: "unsaved", Value: unsaved}, {Key: "offset", Value: int64(len(items))},
 		}, nil)
 		if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == client.StatusNotImplemented {
-			refusal.Description = describeRouter(ctx, agent) + " cannot export its configuration: Qpid Dispatch and releases before 0.5.0 lack that operation"
+			refusal.Description = describeRouter(ctx, agent) + " cannot export its configuration: Qpid Dispatch lacks that operation"
 		}
 		if err != nil {
 			return nil, nil, err

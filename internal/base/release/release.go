@@ -7,7 +7,7 @@ import "regexp"
 // CHANGELOG.md cannot, so a test compares them with it.
 const Version = "0.6.0"
 
-// OldestPeer is the oldest release that can be a neighbour of this one, or a member of its cluster.
+// OldestPeer is the oldest release that can be a neighbour of this one. Cluster members compare their protocol versions instead.
 const OldestPeer = "0.5.0"
 
 // UpgradeStep tells the operator what to do about a peer before [OldestPeer].

@@ -25,12 +25,6 @@ func SyncDir(dir string) error {
 	return errors.Join(Sync(d), d.Close())
 }
 
-// reserveSpace gives f disk space for the bytes from start to end, without changing its length. It fails on file systems that cannot
-// preallocate.
-func reserveSpace(f *os.File, start, end int64) error {
-	return retryInterrupted(func() error { return reserve(f, start, end) })
-}
-
 // Allocate is [Preallocate] for the first size bytes of a file, and also gives the file that length.
 func Allocate(f *os.File, size int64) error {
 	if err := Preallocate(f, 0, size); err != nil {

@@ -16,7 +16,7 @@ func TestSpaceIsAllocated(t *testing.T) {
 		allocate func(*os.File) error
 		length   int64
 	}{
-		{"Reserve", func(f *os.File) error { return reserveSpace(f, 0, size) }, 0},
+		{"Preallocate", func(f *os.File) error { return Preallocate(f, 0, size) }, 0},
 		{"Allocate", func(f *os.File) error { return Allocate(f, size) }, size},
 	} {
 		f, err := os.Create(filepath.Join(t.TempDir(), "file"))

@@ -44,7 +44,7 @@ func Preallocate(f *os.File, start, end int64) error {
 		// A failed fallocate may keep the blocks that it got, and so leave none for other files.
 		return &os.PathError{Op: "allocate", Path: f.Name(), Err: syscall.ENOSPC}
 	}
-	if err := reserveSpace(f, start, end); IsNoSpace(err) {
+	if err := retryInterrupted(func() error { return reserve(f, start, end) }); IsNoSpace(err) {
 		return &os.PathError{Op: "allocate", Path: f.Name(), Err: err}
 	}
 	return nil // any other fault of the disk shows in the write

@@ -16,7 +16,7 @@ type Measure string
 const (
 	lost            Measure = "lost"             // a send or its commit has succeeded, and the consumer never saw the message
 	repeats         Measure = "repeats"          // a consumer has processed a message again
-	unmarkedRepeats Measure = "unmarked repeats" // those of the repeats that were not marked as redelivered
+	unmarkedRepeats Measure = "unmarked repeats" // a consumer has processed a message again that was not marked as redelivered
 	overtaken       Measure = "out of order"     // a consumer has first processed a message after a later one of its sender
 	failedSends     Measure = "failed sends"
 	failedCommits   Measure = "failed commits"
