@@ -198,9 +198,9 @@ func TestSingleActiveConsumer(t *testing.T) {
 	third.expectNext("3/0")
 }
 
-func TestPersistAllStoresTransientMessages(t *testing.T) {
+func TestDurableQueueStoresMessagesWithoutTheFlag(t *testing.T) {
 	o := broker.Options{Dir: t.TempDir()}
-	b, addr := start(t, o, queue.Definition{Name: "q", Durable: true, PersistAll: true})
+	b, addr := start(t, o, queue.Definition{Name: "q", Durable: true})
 	p := open(t, addr)
 	p.sender(0, "q")
 	p.put(0, 0, nil, message("plain"))

@@ -23,24 +23,24 @@ func durableMessage(body any) []byte {
 	return (&amqp.Message{Header: &amqp.Header{Durable: true}, Body: body}).Append(nil)
 }
 
-// While the disk is full, durable messages wait and their senders get no credit. Other traffic
-// continues, and those senders resume when there is space.
+// While the disk is full, messages for durable queues wait and their senders get no credit. Other
+// traffic continues, and those senders resume when there is space.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Free: func(string) (int64, error) { return free.Load(), nil }},
-		queue.Definition{Name: "q", Durable: true})
+		queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "scratch"})
 	p := open(t, addr)
 	p.sender(0, "")
-	to := func(durable bool) []byte {
-		return (&amqp.Message{Header: &amqp.Header{Durable: durable}, Properties: &amqp.Properties{To: amqp.Some("q")}, Body: "m"}).Append(nil)
+	to := func(name string) []byte {
+		return (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some(name)}, Body: "m"}).Append(nil)
 	}
-	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}}, to(true))
-	p.sender(1, "q") // the answer shows that the broker has read the durable message
+	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}}, to("q"))
+	p.sender(1, "q") // the answer shows that the broker has read the message
 	other := open(t, addr)
 	other.sender(0, "")
-	if d := other.put(0, 0, nil, to(false)); string(d.State) != string(amqp.StateAccepted) {
-		t.Errorf("another sender's message that is not durable has the outcome %x", d.State)
+	if d := other.put(0, 0, nil, to("scratch")); string(d.State) != string(amqp.StateAccepted) {
+		t.Errorf("another sender's message for a queue in memory has the outcome %x", d.State)
 	}
 	p.send(&amqp.Flow{IncomingWindow: 9, OutgoingWindow: 9, Handle: amqp.Some[uint32](1), DeliveryCount: amqp.Some[uint32](0), LinkCredit: amqp.Some[uint32](0), Echo: true})
 	p.flow(func(f *amqp.Flow) bool {

@@ -60,7 +60,7 @@ const smallMessageShare = 24
 
 // diskFor returns whether the disk can take the size bytes that the message a needs in n.
 func (n *node) diskFor(k *core, a *incomingMessage, size int64) intake.Disk {
-	stored := k.store != nil && n.q.Definition.Durable && (a.m.Durable || k.forcesDurable(n))
+	stored := k.store != nil && n.q.Definition.Durable
 	switch {
 	case !stored, !k.diskFull && k.fitsDisk(size), a.l.isMoving(k):
 		return intake.DiskFits

@@ -43,7 +43,6 @@ func (b *Broker) CreateStore(dir string) error {
 	k := b.lock()
 	k.store, k.state.Memory = s, b.opts.Memory
 	k.updateMemoryLimit()
-	k.behind.init()
 	b.commits.wake = make(chan struct{}, 1)
 	b.running.Go(b.applyCommitted)
 	applied := k.appliedInMemory

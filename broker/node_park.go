@@ -154,29 +154,22 @@ func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 type rank uint8
 
 const (
-	rankOrdinary  rank = iota
-	rankNotStored      // the message is not stored before it is accepted
-	rankMove           // a move within the store, which may lead to the consumers that free disk space
+	rankOrdinary rank = iota
+	rankMove          // a move within the store, which may lead to the consumers that free disk space
 )
 
 // rankOf returns the rank of a message that has just arrived. A message never passes one of its
 // own link.
 func (n *node) rankOf(k *core, a *incomingMessage) rank {
-	r := rankNotStored
-	switch {
-	case !k.diskFull:
-		return rankOrdinary
-	case a.l.isMoving(k):
-		r = rankMove
-	case !n.q.Definition.Durable, a.m.Durable, k.forcesDurable(n):
+	if !k.diskFull || !a.l.isMoving(k) {
 		return rankOrdinary
 	}
 	for i := range n.parked.messages {
-		if earlier := &n.parked.messages[i]; earlier.l == a.l {
-			r = min(r, earlier.rank)
+		if earlier := &n.parked.messages[i]; earlier.l == a.l && earlier.rank == rankOrdinary {
+			return rankOrdinary
 		}
 	}
-	return r
+	return rankMove
 }
 
 // unpark enqueues, or for a topic publishes, the messages that wait in memory, in order and as

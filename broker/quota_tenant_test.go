@@ -289,17 +289,17 @@ func TestDiskQuota(t *testing.T) {
 				b, r := startWithTenants(t, dir, tt.limits)
 				r.enqueue(member("acme", 0), "acme/a", 6, stored)
 				r.enqueue(tt.second, "acme/b", 4, stored)
-				for restarts := range int64(2) { // each stores one transient message, even beyond the quota
+				for range 2 {
 					l := r.link("any sender", "acme/b")
 					wantLimit(t, r.deliver(l, nil, stored), setting)
-					wantNone(t, r.deliver(l, nil, messageOfSize(10_000)))
+					wantLimit(t, r.deliver(l, nil, messageOfSize(10_000)), setting) // without the durable flag
 					r.enqueue(member("beta", 0), "beta/q", 2, stored)
-					if used := usageOf(b, acme).Disk; used/10_000 != 10+restarts {
-						t.Errorf("the tenant has %d bytes on disk, want %d messages", used, 10+restarts)
+					if used := usageOf(b, acme).Disk; used/10_000 != 10 {
+						t.Errorf("the tenant has %d bytes on disk, want 10 messages", used)
 					}
 					b, r = restart(t, b, dir, tt.limits)
 				}
-				_, err := b.Purge("acme/a", 5)
+				_, err := b.Purge("acme/a", 3)
 				mustSucceed(t, err)
 				a, other, x := r.link("publisher", "acme/a"), r.link("publisher", "acme/b"), r.newTxn()
 				for _, l := range []uint32{a, a, other, other} {
@@ -318,19 +318,19 @@ func TestDiskQuota(t *testing.T) {
 func TestSubscriptionAtASharedQuotaPausesItsTopic(t *testing.T) {
 	const total = 100
 	for name, tt := range map[string]struct {
-		limits  broker.Limits
-		payload []byte
+		limits broker.Limits
+		dir    string
 	}{
-		"maxDiskPerUser":     {broker.Limits{UserDisk: 300_000}, durableMessage(make([]byte, 10_000))},
-		"maxDiskPerTenant":   {broker.Limits{TenantDisk: 300_000}, durableMessage(make([]byte, 10_000))},
-		"maxMemoryPerTenant": {broker.Limits{TenantMemory: 600_000}, messageOfSize(10_000)},
+		"maxDiskPerUser":     {broker.Limits{UserDisk: 300_000}, t.TempDir()},
+		"maxDiskPerTenant":   {broker.Limits{TenantDisk: 300_000}, t.TempDir()},
+		"maxMemoryPerTenant": {broker.Limits{TenantMemory: 600_000}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, r := startWithTopic(t, t.TempDir(), tt.limits, queue.Topic{})
+			b, r := startWithTopic(t, tt.dir, tt.limits, queue.Topic{})
 			r.consume(member("acme", 0), "news", "a", "")
 			r.consume(member("acme", 1), "news", "b", "")
 			f := feed{r: r, link: r.link("publisher", "news")}
-			f.pauseAndResume(t, b, total, tt.payload, func() {
+			f.pauseAndResume(t, b, total, messageOfSize(10_000), func() {
 				s := b.List(broker.KindSubscription, "").Subscriptions()[0]
 				if err := b.ResumeFlow(s.Definition.Name); s.Count < 8 || s.Count > 30 || err == nil || !strings.Contains(err.Error(), name) {
 					t.Fatalf("the subscription is %+v, and a resume has the result %v", s.Stats, err)

@@ -19,8 +19,7 @@ func TestQueuesFindTheirBroker(t *testing.T) {
 		{name: "twice", file: "queue {\n name: q\n}\nqueue {\n name: q\n broker: broker\n}",
 			problems: []string{"5 queue.name: adding queue 'q' of line 4 duplicates unique attribute 'name' from existing queue 'q' of line 1"}},
 		{name: "its name is only an address", file: "connector {\n name: q\n}\nqueue {\n name: q\n}", want: "connector(name=q) queue(name=q)"},
-		{name: "nowhere to persist", file: "queueTemplate {\n prefix: t\n persistAll: yes\n}", problems: []string{
-			"3 queueTemplate.persistAll: ~queueTemplate: 'persistAll': only a durable queue can store messages: give its broker a dataDir, and do not set durable to false"}},
+		{name: "persistAll has no effect", file: "queueTemplate {\n prefix: t\n persistAll: yes\n}", want: "queueTemplate(persistAll=true prefix=t)"},
 		{name: "no name", file: "queue {\n durable: yes\n}", problems: []string{"1 queue.name: ~queue: Missing required attribute 'name'"}},
 		{name: "no address", file: "queue {\n name: a.*\n}\nqueue {\n name: b.*\n waypoint: no\n}",
 			problems: []string{"2 queue.name: ~queue: 'a.*' cannot be the address of a waypoint"}},

@@ -88,7 +88,7 @@ func TestOnlyFailuresDropAMessage(t *testing.T) {
 			t.Run(name+"/"+script, func(t *testing.T) {
 				t.Parallel()
 				conf := listenerL + section("broker", "dataDir: "+t.TempDir()) + sections +
-					section("queue", "name: q", "durable: yes", "persistAll: yes", "maxDeliveryAttempts: 3", "deadLetterAddress: dead")
+					section("queue", "name: q", "durable: yes", "maxDeliveryAttempts: 3", "deadLetterAddress: dead")
 				r := start(t, conf)
 				c := newTopicClient(t, r, "l", "c")
 				c.publish("q", 1)
@@ -147,7 +147,7 @@ func TestKeptMessageMovesOnceThereIsSpace(t *testing.T) {
 func TestKeptMessageReturnsAsItsOutcomeSays(t *testing.T) {
 	t.Parallel()
 	r := start(t, listenerL+section("broker", "dataDir: "+t.TempDir())+
-		section("queue", "name: q", "durable: yes", "persistAll: yes", "maxDeliveryAttempts: 3", "deadLetterAddress: missing"))
+		section("queue", "name: q", "durable: yes", "maxDeliveryAttempts: 3", "deadLetterAddress: missing"))
 	c := newTopicClient(t, r, "l", "c")
 	c.publish("q", 1)
 	consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})

@@ -132,7 +132,7 @@ const (
 // field that a section can set must keep its place.
 type Definition struct {
 	Name    string
-	Durable bool // the queue's messages survive a restart; a crash may lose the latest transient ones
+	Durable bool // each message is stored before it is accepted
 
 	// Claims, in a replica, means that the replica has asked its source at another site to hand the
 	// queue over. In a live queue, it means that the queue became live through such a handover, and
@@ -145,7 +145,7 @@ type Definition struct {
 	Ring                 bool   // at its limit, the queue drops the oldest message instead of refusing the new one
 	Refusal              Refusal
 	ByOutcome            bool        // flow control stops senders by delaying outcomes instead of revoking credit
-	PersistAll           bool        `json:",omitzero" since:"3"` // every message counts as durable
+	PersistAll           bool        `json:",omitzero" since:"3"` // has no effect; it stays because stored definitions and their digests have it
 	SingleActiveConsumer bool        `json:",omitzero" since:"3"` // one consumer at a time gets messages
 	CountReleases        ReleaseRule `json:",omitzero" since:"5"`
 	FlowStopCount        int64       // senders are stopped above this many messages; 0 = off

@@ -45,8 +45,8 @@ func New(o Options) (*config.Config, error) {
 		{"router", attrs{"id": "dev", "mode": "standalone"}},
 		{"log", attrs{"module": "DEFAULT", "enable": "warning+"}},
 		{"broker", broker},
-		{"queueTemplate", attrs{"prefix": "*", "persistAll": o.DataDir != ""}},
-		{"topicTemplate", attrs{"prefix": TopicPrefix, "persistAll": o.DataDir != ""}},
+		{"queueTemplate", attrs{"prefix": "*"}},
+		{"topicTemplate", attrs{"prefix": TopicPrefix}},
 		{"listener", listener(Clients, o.Port)},
 	}
 	if o.Console {

@@ -210,5 +210,5 @@ func transientMessagesAreDelivered(c *cell) {
 	c.ready()
 	producer.Put(Text("transient"), Durable("durable"), &amqp.Message{Body: "no header"})
 	Accept(consumer.ExpectOnly("transient", "durable", "no header")...)
-	c.awaitStats(c.queue, Attributes{"msgDepth": 0, "persistAll": true})
+	c.awaitStats(c.queue, Attributes{"msgDepth": 0})
 }

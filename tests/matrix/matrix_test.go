@@ -111,7 +111,7 @@ var deliveryFeatures = []feature{
 	{name: "max-ttl", run: queueLimitsTTL(Hour), queue: Attributes{"maxTtl": ShortDelay}, sideSetting: "expiryAddress"},
 	{name: "own-ttl", run: ownTTLOverridesDefault, queue: Attributes{"defaultTtl": ShortDelay}, sideSetting: "expiryAddress"},
 	// TestStateSurvivesOutages shows that the messages are stored.
-	{name: "persist-all", run: transientMessagesAreDelivered, queue: Attributes{"persistAll": true}},
+	{name: "no-durable-flag", run: transientMessagesAreDelivered},
 }
 
 var transactionFeatures = []feature{

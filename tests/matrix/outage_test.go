@@ -42,8 +42,8 @@ func TestStateSurvivesOutages(t *testing.T) {
 				{name: "ack-timeout", run: hungConsumerIsDetached, queue: shortAckTimeout},
 				{name: "last-value", run: lastValuesSurvive, queue: LastValue},
 				{name: "topic-last-value", topic: true, run: lastValuesSurvive, queue: LastValue},
-				{name: "persist-all", run: transientMessagesSurvive, queue: Attributes{"persistAll": true}},
-				{name: "topic-persist-all", topic: true, run: transientMessagesSurvive, queue: Attributes{"persistAll": true}},
+				{name: "no-durable-flag", run: transientMessagesSurvive},
+				{name: "topic-no-durable-flag", topic: true, run: transientMessagesSurvive},
 			})
 		})
 	}

@@ -247,7 +247,7 @@ func (h *hostile) updateQueues() {
 func (h *hostile) expireIntoMemory() {
 	from, to := h.own("stored"), h.own("expired")
 	h.manage("CREATE", to, Attributes{"durable": false})
-	if h.manage("CREATE", from, Attributes{"persistAll": true, "maxTtl": int64(3000), "expiryAddress": hostileTenant + "/" + to}) {
+	if h.manage("CREATE", from, Attributes{"maxTtl": int64(3000), "expiryAddress": hostileTenant + "/" + to}) {
 		pour(h.s.Sender(Named, from), hostileMessage(60<<10), 300)
 	}
 }

@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"fmt"
+	"hash/crc32"
 	"runtime"
 	"strings"
 	"time"
@@ -27,6 +28,7 @@ func (a *app) compose(s *history.Send) *amqp.Message {
 	s.Router = cmp.Or(a.at, a.node).ID
 	a.history.AddSend(s)
 	m := Durable(s.ID)
+	m.Header.Durable = crc32.ChecksumIEEE([]byte(s.ID))%2 == 0 // the checker gives the flag no excuse (QUEUE 9.8)
 	m.Properties.MessageID = s.ID
 	if s.Colour != "" {
 		m.ApplicationProperties = amqp.Map{{Key: "colour", Value: s.Colour}}

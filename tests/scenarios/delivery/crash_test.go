@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -10,11 +9,16 @@ import (
 	. "qdrouter/tests/internal/testbed"
 )
 
-// QUEUE 9.8. Each case starts a second after "q" has accepted the messages "a" and "b", which lack the durable flag.
+// QUEUE 9.8. Each case starts when "q" has accepted the messages "a" and "b", which lack the durable flag.
 func TestCrashKeepsMessagesWithoutTheDurableFlag(t *testing.T) {
 	t.Parallel()
 	type contents map[string][]string
-	reject := func(s *Session) { s.Receiver("q").Fetch("a").Settle(amqp.AppendRejected(nil, nil)) }
+	settle := func(s *Session, outcome amqp.Raw) {
+		d := s.Receiver("q").Fetch("a")
+		d.Update(outcome)
+		d.AwaitSettlement()
+	}
+	reject := func(s *Session) { settle(s, amqp.AppendRejected(nil, nil)) }
 	transact := func(s *Session) *Txn {
 		x := s.Controller().Declare()
 		x.Acknowledge(s.Receiver("q").Fetch("a"))
@@ -30,43 +34,33 @@ func TestCrashKeepsMessagesWithoutTheDurableFlag(t *testing.T) {
 		{"among durable ones", func(s *Session) { s.Sender(Named, "q").Put(Text("c"), Durable("d"), Text("e")) }, contents{"q": {"a", "b", "c", "d", "e"}}},
 		{"published", func(s *Session) { s.Sender(Named, "news").Put(Text("c")) }, contents{"news::1": {"c"}, "news::2": {"c"}}},
 		{"acquired", func(s *Session) { s.Receiver("q").Fetch("a") }, contents{"q": {"a", "b"}}},
-		{"accepted", func(s *Session) { Accept(s.Receiver("q").Fetch("a")) }, contents{"q": {"b"}}},
+		{"accepted", func(s *Session) { settle(s, amqp.StateAccepted) }, contents{"q": {"b"}}},
 		{"dead-lettered", reject, contents{"q": {"b"}, "other": {"a"}}},
 		{"committed", func(s *Session) { transact(s).Commit() }, contents{"q": {"b"}, "other": {"c", "d"}}},
 		{"not committed", func(s *Session) { transact(s) }, contents{"q": {"a", "b"}, "other": nil}},
 	} {
 		Simulated(t, c.name, func(t *Simulation) {
-			r := startWithTransientBacklog(t)
+			r := startWithUnflaggedBacklog(t)
 			c.act(r.Connect(t))
-			crashAfter(time.Second, r)
+			crashAfter(0, r)
 			for name, bodies := range c.want {
 				r.Connect(t).Receiver(name).ExpectOnly(bodies...)
 			}
 		})
 	}
-	Simulated(t, "during a move", func(t *Simulation) {
-		r := startWithTransientBacklog(t)
-		reject(r.Connect(t))
-		crashAfter(20*time.Millisecond, r)
-		s := r.Connect(t)
-		if got := Bodies(append(s.Receiver("q").Drain(9), s.Receiver("other").Drain(9)...)); len(got) != 2 {
-			t.Errorf("the queues have %v, want a and b", got)
-		}
-	})
 	Simulated(t, "the delivery count has the failure and the crash", func(t *Simulation) {
-		r := startWithTransientBacklog(t)
+		r := startWithUnflaggedBacklog(t)
 		FailDelivery(r.Connect(t).Receiver("q").Fetch("a"))
 		crashAfter(time.Second, r)
 		ExpectDeliveryCount(r.Connect(t).Receiver("q").Fetch("a"), 2)
 	})
 }
 
-func startWithTransientBacklog(t *Simulation) *Router {
+func startWithUnflaggedBacklog(t *Simulation) *Router {
 	r := Standalone(t, StoreSection(t), Section("queue", Attributes{"name": "q", "deadLetterAddress": "other"}), QueueSection("other"),
 		TopicSection("news"), Section("subscription", Attributes{"name": "news::1"}), Section("subscription", Attributes{"name": "news::2"}))
 	Start(r)
 	r.Connect(t).Sender(Named, "q").Put(Text("a"), Text("b"))
-	time.Sleep(time.Second)
 	return r
 }
 
@@ -77,76 +71,50 @@ func crashAfter(d time.Duration, r *Router) {
 }
 
 // QUEUE 9.8.
-func TestMessagesWithoutTheDurableFlagWaitForNoSync(t *testing.T) {
+func TestOnlyDurableQueuesWaitForASync(t *testing.T) {
 	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		t.DiskLatency = 200 * time.Millisecond
-		s := startWithTransientBacklog(t).Connect(t)
-		producer, consumer := s.Sender(Named, "q"), s.Receiver("q")
-		for i := range 30 {
-			body, began := []string{"a", "b"}[i%2], time.Now()
-			producer.Put(Text(body))
-			d := consumer.Fetch(body)
-			d.Update(amqp.StateAccepted)
-			d.AwaitSettlement()
-			if took := time.Since(began); took > 20*time.Millisecond {
-				t.Fatalf("message %d took %v, want only the network's time", i, took)
+	const sync = 200 * time.Millisecond
+	for _, c := range []struct {
+		name, address string
+		receiver      []LinkOption
+		waits         bool
+	}{
+		{"durable queue", "q", nil, true},
+		{"queue in memory", "scratch", nil, false},
+		{"durable subscription", "news", []LinkOption{DurableSubscriber("d")}, true},
+		{"non-durable subscription", "news", nil, false},
+	} {
+		Simulated(t, c.name, func(t *Simulation) {
+			t.DiskLatency = sync
+			r := Standalone(t, StoreSection(t), QueueSection("q"), Section("queue", Attributes{"name": "scratch", "durable": false}), TopicSection("news"))
+			Start(r)
+			s := r.Connect(t)
+			producer, consumer := s.Sender(Named, c.address), s.Receiver(c.address, c.receiver...)
+			time.Sleep(10 * sync) // the attaches are stored
+			began := time.Now()
+			producer.Put(Text("a"))
+			if took := time.Since(began); (took > sync/4) != c.waits {
+				t.Errorf("the message was accepted after %v, and a sync takes %v; want a wait: %t", took, sync, c.waits)
 			}
-			time.Sleep(70 * time.Millisecond)
-		}
-	})
+			if header := consumer.Fetch("a").Message.Header; header != nil && header.Durable {
+				t.Error("the consumer sees the durable flag, which the sender has not set")
+			}
+		})
+	}
 }
 
-// QUEUE 9.8: one write cannot hold all the moved messages, so the removals must wait for the last write.
-func TestCrashDuringALargeMoveLosesNothing(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		const count = 28
-		t.DiskLatency = 100 * time.Millisecond // for each megabyte
-		r := startWithTransientBacklog(t)
-		r.Connect(t).Sender(Named, "q").Put(slices.Repeat([]*amqp.Message{Text(LargeBody(1 << 20))}, count-2)...)
-		time.Sleep(10 * time.Second)
-		r.Agent(t).Must("MOVE", "queue", "q", Attributes{"to": "other"})
-		crashAfter(2500*time.Millisecond, r) // between the two writes
-		b := r.Process.(*SimProcess).Broker("broker")
-		source, _ := b.Queue("q")
-		target, _ := b.Queue("other")
-		if source.Count != count && target.Count != count {
-			t.Errorf("the queues have %d and %d messages, want all %d in one of them", source.Count, target.Count, count)
-		}
-	})
-}
-
-// QUEUE 9.8: a durable message makes the rest of a move use the store at once, while earlier messages still wait to be written.
-func TestCrashAfterAMixedMoveLosesNothing(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		t.DiskLatency = 100 * time.Millisecond
-		r := startWithTransientBacklog(t)
-		out := r.Connect(t).Sender(Named, "q")
-		out.Put(slices.Repeat([]*amqp.Message{Text(LargeBody(1 << 20))}, 24)...)
-		out.Put(Durable("durable"), Text("last"))
-		time.Sleep(10 * time.Second)
-		r.Agent(t).Must("MOVE", "queue", "q", Attributes{"to": "other"})
-		crashAfter(0, r)
-		s := r.Connect(t)
-		if got := Bodies(slices.Concat(s.Receiver("q").Drain(100), s.Receiver("other").Drain(100))); !slices.Contains(got, "last") {
-			t.Error("the last message is in neither queue")
-		}
-	})
-}
-
-// QUEUE 9.8: the consumer's router remembers an acknowledgement until the copy is removed from the disk.
-func TestCrashRepeatsNoAcknowledgedCopy(t *testing.T) {
+// QUEUE 9.8: the consumer's router remembers an acknowledgement until the message is removed from the disk.
+func TestCrashRepeatsNoAcknowledgedMessage(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		host, access := StartHostAndAccess(t, nil)
 		host.Connect(t).Sender(Named, "q").Put(Text("a"), Text("b"), Text("c"), Text("d"))
 		in := access.Connect(t).Receiver("q")
+		held := []*Delivery{in.Fetch("a"), in.Fetch("b"), in.Fetch("c")}
 		time.Sleep(time.Second)
 		host.Process.(*SimProcess).Stalled.Store(true)
-		for _, body := range []string{"a", "b", "c"} {
-			Accept(in.Fetch(body))
+		for _, d := range held {
+			Accept(d)
 			time.Sleep(10 * time.Millisecond)
 		}
 		crashAfter(0, host)

@@ -162,7 +162,7 @@ func TestBurstWaitsForAFullQueue(t *testing.T) {
 		Simulated(t, name, func(t *Simulation) {
 			const senders, count = 30, 12
 			t.DiskLatency = 30 * time.Millisecond
-			r := startSmallRouter(t, StoreSection(t), Section("queue", Attributes{"name": "images", "maxSize": "8M", "persistAll": true}))
+			r := startSmallRouter(t, StoreSection(t), Section("queue", Attributes{"name": "images", "maxSize": "8M"}))
 			sink := r.Connect(t).Receiver("images")
 			consumeSteadily(t, sink, 10, 100*time.Millisecond)
 			(&chain{Simulation: t}).sendAtOnce(r, Named, "images", senders, count, 120_000, options...)
@@ -264,7 +264,7 @@ func TestPauseStrandsNoMessageOfAnotherAddress(t *testing.T) {
 // The queue "orders" is healthy. prepare is called with another client before the burst.
 func startWithFullQueue(t *Simulation, prepare func(client *Session)) (client *Session, orders *Receiver) {
 	t.DiskLatency = time.Millisecond
-	r := startSmallRouter(t, StoreSection(t), Section("queue", Attributes{"name": "images", "maxSize": "8M"}), Section("queue", Attributes{"name": "orders", "persistAll": true}))
+	r := startSmallRouter(t, StoreSection(t), Section("queue", Attributes{"name": "images", "maxSize": "8M"}), Section("queue", Attributes{"name": "orders"}))
 	client, orders = r.Connect(t), r.Connect(t).Receiver("orders")
 	client.Conn.Patience, orders.Conn.Patience = time.Minute, time.Minute
 	orders.AcceptAll()

@@ -123,7 +123,7 @@ func TestWildcardStaysInItsTenant(t *testing.T) {
 func TestWildcardHasItsOwnSettings(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t, StoreSection(t), Section("topicTemplate", Attributes{"prefix": "events", "persistAll": true, "duplicateWindow": 10}),
+		r := Standalone(t, StoreSection(t), Section("topicTemplate", Attributes{"prefix": "events", "duplicateWindow": 10}),
 			Section("topic", Attributes{"name": "events.volatile", "durable": false}))
 		Start(r)
 		r.Archive("events.*")
