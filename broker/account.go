@@ -34,9 +34,8 @@ type history struct {
 
 // A dropHistory counts the dropped messages whose reason no other counter of the node shows.
 type dropHistory struct {
-	discarded                   traffic.Drops
-	missed, presettled, damaged int64
-	window                      traffic.DropWindow
+	expired, rejected, deliveryLimit int64 // dropped because the queue has no address for them
+	missed, presettled, damaged      int64
 }
 
 func (n *node) drops() *dropHistory {
@@ -49,13 +48,13 @@ func (n *node) drops() *dropHistory {
 
 // countDiscard counts a message that is dropped because the queue has no address for the cause c.
 func (n *node) countDiscard(c *cause) {
-	switch d := &n.drops().discarded; c.name {
+	switch d := n.drops(); c.name {
 	case causeExpired.name:
-		d.Expired++
+		d.expired++
 	case causeDeliveryLimit.name:
-		d.DeliveryLimit++
+		d.deliveryLimit++
 	default:
-		d.Rejected++
+		d.rejected++
 	}
 }
 
@@ -195,7 +194,7 @@ func (n *node) account(k *core) problem.Account {
 		d = *h.drops
 	}
 	a.Drops = problem.Drops{
-		problem.DropExpired: d.discarded.Expired, problem.DropRejected: d.discarded.Rejected, problem.DropDeliveryLimit: d.discarded.DeliveryLimit,
+		problem.DropExpired: d.expired, problem.DropRejected: d.rejected, problem.DropDeliveryLimit: d.deliveryLimit,
 		problem.DropUndeliverable: int64(n.discards.undeliverable), problem.DropRing: c[problem.FateDropped], problem.DropMissed: d.missed,
 		problem.DropPresettled: d.presettled, problem.DropDamaged: d.damaged,
 	}

@@ -54,7 +54,33 @@ func untilLive(to string, awaited *node) obstacle {
 func untilCreated(n *node, to string, why *amqp.Error) obstacle {
 	return obstacle{to: to, why: why.Description, blocks: func(k *core, _ queue.Message, ahead backlog) bool {
 		name := address.NameOf(to)
-		return k.lookup(name) == nil && (ahead.count > 0 || k.definitionAt(to) == nil || n.admitDeadLetterQueue(k, name) != nil)
+		switch {
+		case k.lookup(name) != nil:
+			return false
+		case ahead.count > 0:
+			return true
+		case k.deadLetterSource(to) == n:
+			return n.admitDefaultQueue(k) != nil
+		}
+		return k.definitionAt(to) == nil || n.admitDeadLetterQueue(k, name) != nil
+	}}
+}
+
+// untilChanged returns the reason for a dead letter of n to wait after the queue or topic at to has
+// refused it. Only other settings can change a queue's answer. A topic's answer also depends on the
+// message and the subscriptions, so if there are any, the dead letters are tried one at a time.
+func untilChanged(k *core, n *node, to string, why *amqp.Error) obstacle {
+	target := k.lookup(address.NameOf(to))
+	if target == nil {
+		return untilCreated(n, to, why)
+	}
+	source, destination := n.q.Definition, target.q.Definition
+	return obstacle{to: to, why: why.Description, blocks: func(k *core, _ queue.Message, ahead backlog) bool {
+		if n.q.Definition != source || target.q.Definition != destination || target.q.Gone() {
+			return false
+		}
+		t := target.topic
+		return t == nil || ahead.count > 0 || (t.count() == 0 && len(t.audiences(k, target)) == 1)
 	}}
 }
 
@@ -73,7 +99,7 @@ func untilSpace(n *node, to string, target *node, letter *queue.Message, plainSi
 	return obstacle{to: to, why: why.Description, full: target, blocks: func(_ *core, m queue.Message, ahead backlog) bool {
 		m.Size += growth
 		switch s := target.subscription; {
-		case s != nil && !s.blocksWhenFull():
+		case target.q.Gone(), s != nil && !s.blocksWhenFull():
 			return false
 		case ahead.count > 0:
 			return target.q.Fits(ahead.count+1, ahead.size+ahead.count*int64(growth)+int64(m.Size), m.Size) != queue.OK
@@ -193,17 +219,6 @@ const maxHeldDescriptions = 4 << 20
 
 var errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for its destination"}
 
-// holdOrKeep handles a dead letter whose destination cannot take it yet. The message waits, unless
-// c.neverWaits is set and no handover to another site is in progress. In that case c.ifRefused
-// makes the message available to consumers again.
-func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
-	if c.neverWaits && n.handoverDeadline == 0 {
-		c.ifRefused(k, c, &amqp.Error{Description: o.why})
-		return
-	}
-	d.hold(k, n, seq, c, o)
-}
-
 // hold keeps an expired or dead-lettered message in its queue, hidden from consumers, because its
 // destination cannot take it yet for the reason o. retryHeld moves it later. During the handover of
 // n to another site, it releases the message instead.
@@ -298,7 +313,7 @@ func (d *discardState) retryLine(k *core, n *node, line *heldLine) {
 	for len(line.messages) > 0 && k.ticks >= line.retryAt && !d.backlogged(k) {
 		h := line.messages[0]
 		m, _ := n.q.Get(h.seq)
-		if line.to == n.discardAddress(h.cause) && n.handoverDeadline == 0 && !n.role.Elsewhere() && line.blocks(k, m, ahead) {
+		if line.to == n.discardAddress(k, h.cause) && n.handoverDeadline == 0 && !n.role.Elsewhere() && line.blocks(k, m, ahead) {
 			return
 		}
 		if k.work >= k.workQuantum {

@@ -23,17 +23,15 @@ const (
 )
 
 // A cause is why a message is discarded: it has expired, was rejected, or has reached its delivery
-// limit. It supplies the dead letter's annotations, and says what happens if the dead-letter
-// address refuses the message.
+// limit. It supplies the dead letter's annotations.
 type cause struct {
 	reason      queue.Reason
 	name        string // the value of the annotation DeadLetterReason
 	description string
 
-	// ifRefused is called to retain a message that the dead-letter address refuses. If it is nil,
-	// the message is dropped.
-	ifRefused  func(k *core, c *cause, why *amqp.Error)
-	neverWaits bool // call ifRefused even if the dead-letter address may accept the message later
+	// byForwardTarget means that the target of forwardTo has rejected the message. Such a message
+	// is forwarded again later, unless the queue names a dead-letter address that takes it.
+	byForwardTarget bool
 }
 
 var (
@@ -94,7 +92,7 @@ func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 // publisher does (QUEUE 7.14).
 
 var (
-	errNoTaker     = &amqp.Error{Description: "no subscription of that topic wants it"}
+	errNoTaker     = &amqp.Error{Description: "the topic has no matching subscription"}
 	errRepublished = &amqp.Error{Description: "it is a dead letter already, and a subscription publishes none again, because they could multiply"}
 )
 
@@ -102,7 +100,7 @@ var (
 // matching the subscriptions is costly, a background job does both.
 func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
 	if n.subscription != nil && payload.OriginOf(m.Payload) != "" {
-		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
+		d.refuse(k, n, seq, c, errRepublished)
 		return
 	}
 	letter := *m
@@ -111,7 +109,7 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 	letter.Arrived = k.now
 	letter.Duplicate = 0
 	if e := topic.prepareMessage(k, &letter); e != nil {
-		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, e)
+		d.refuse(k, n, seq, c, e)
 		return
 	}
 	if matched, ok := topic.topic.matchQuickly(k, topic, &letter, ""); ok && d.publishing == 0 {
@@ -144,8 +142,8 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 }
 
 // publish removes a message from n and proposes its dead letter to the subscriptions that want it,
-// in one batch. The message counts as undeliverable unless they all get it. original is the payload
-// that it has in n.
+// in one batch. The message counts as undeliverable if only some of them get it; see also refuse.
+// original is the payload that it has in n.
 func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
 	topic.enterTopic(k, letter, matched)
@@ -159,7 +157,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 		case n.mayOverfill(s):
 			overfilled = append(overfilled, s)
 		default:
-			d.holdOrKeep(k, n, seq, c, untilSpace(n, n.discardAddress(c), s, &m, source.Size))
+			d.hold(k, n, seq, c, untilSpace(n, n.discardAddress(k, c), s, &m, source.Size))
 			return
 		}
 	}
@@ -196,8 +194,8 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 		s.subscription.proposeCopy(k, b, m)
 		taken = true
 	}
-	if !taken && c.ifRefused != nil {
-		d.fail(k, n, seq, source.Durable, c, topic.q.Definition.Name, failure)
+	if !taken && c.reason != queue.Expired {
+		d.refuse(k, n, seq, c, failure)
 		return
 	}
 	if failure != nil {
@@ -256,7 +254,9 @@ func (s *subscription) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.
 
 var errRepeat = &amqp.Error{Description: "it repeats a dead letter that goes round a loop through another subscription"}
 
-func passesOn(d *queue.Definition) bool { return d.DeadLetterAddress != "" || d.ExpiryAddress != "" }
+func passesOn(d *queue.Definition) bool {
+	return d.NamedDeadLetterAddress() != "" || d.ExpiryAddress != ""
+}
 
 // enterTopic adds the topic n to the path that a dead letter carries for loop detection. It does so
 // only if a matched subscription has a dead-letter or expiry address, and so could pass the message
@@ -296,11 +296,14 @@ func (k *core) definitionAt(name string) *queue.Definition {
 }
 
 // discardAddress returns where the messages go that are discarded for a cause, or "".
-func (n *node) discardAddress(c *cause) string {
-	if c.reason == queue.Expired {
+func (n *node) discardAddress(k *core, c *cause) string {
+	switch {
+	case c.reason == queue.Expired:
 		return n.q.Definition.ExpiryAddress
+	case c.byForwardTarget:
+		return n.q.Definition.NamedDeadLetterAddress()
 	}
-	return n.q.Definition.DeadLetterAddress
+	return n.deadLetterAddress(k)
 }
 
 // expiresEndlessly reports whether a message in the queue d would expire from one queue to the next
@@ -339,21 +342,4 @@ func (n *node) mayLogLoss(k *core) bool {
 	}
 	n.nextLossLog = int32(k.elapsed/1000) + 60
 	return true
-}
-
-// causeOfLimit returns the cause for discarding a message that has reached maxDeliveryAttempts. If
-// the queue's release policy forbids dropping the message, the cause requeues it as back describes
-// when it cannot be dead-lettered.
-func (d *delivery) causeOfLimit(back returnedMessage) *cause {
-	def := d.l.n.q.Definition
-	m, _ := d.l.n.q.Get(d.seq)
-	failures := int64(m.DeliveryCount) + 1 - payload.ReleaseCount(&m)
-	if releasePolicyOf(def).MayDrop(failures, d.repeatedReleases) {
-		return causeDeliveryLimit
-	}
-	c := *causeDeliveryLimit
-	p := &postponement{back, d.durable, d.repeatedReleases == 0, max(def.MaxDeliveryAttempts, uint32(d.repeatedReleases))}
-	c.ifRefused = p.keepRefused
-	c.neverWaits = true
-	return &c
 }

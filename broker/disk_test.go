@@ -179,13 +179,13 @@ func TestFailedDiskEndsDurableQueues(t *testing.T) {
 			if got, _ := text(t, payload); got != want {
 				t.Errorf("received %v, want %s", got, want)
 			}
-			if want == "two" { // there is no queue to keep it
+			if want == "two" { // its dead-letter queue has failed
 				p.settle(tr, amqp.AppendRejected(nil, nil))
 			} else {
 				p.settle(tr, amqp.StateAccepted)
 			}
 		}
-		until(t, "the queue in memory to be empty", func() bool { q, _ := b.Queue("memory"); return q.Count == 0 && q.Undeliverable == 1 })
+		until(t, "only the dead letter to stay", func() bool { q, _ := b.Queue("memory"); return q.Count == 1 && q.DeadLettersWaiting == 1 })
 		for name, err := range map[string]error{
 			"purge": func() error { _, err := b.Purge("q", 0); return err }(), "declare": b.Declare(queue.Definition{Name: "new", Durable: true}),
 		} {

@@ -56,7 +56,6 @@ func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 		j.refusals(full)
 		j.transactions()
 		j.losses()
-		j.drops()
 		j.deadLetters()
 		j.failingMessage()
 		j.unsubscribes()
@@ -149,7 +148,7 @@ func (c ConsumerInfo) client() *problem.Client {
 // address that does not exist or a queue that no client can reach.
 func (j *judgement) settings() {
 	k, n := j.k, j.n
-	for _, target := range [...][2]string{{"deadLetterAddress", j.d.DeadLetterAddress}, {"expiryAddress", j.d.ExpiryAddress}} {
+	for _, target := range [...][2]string{{"deadLetterAddress", j.d.NamedDeadLetterAddress()}, {"expiryAddress", j.d.ExpiryAddress}} {
 		if target[1] != "" && n.subscription == nil && j.info.DeadLettersWaiting == 0 && k.definitionAt(target[1]) == nil && !n.isStarting(k) {
 			j.add(problem.MissingTarget, "", problem.Warning, "The %s at router %s cannot discard messages: its %s %s is not a queue on broker %s",
 				j.label(), k.opts.Router, target[0], target[1], k.opts.Name)
@@ -299,8 +298,9 @@ func (j *judgement) losses() {
 	}
 	if t.Rejected > 0 {
 		who, cause := j.rejecter()
-		severity := max(problem.Warning, onlyIf(d.DeadLetterAddress == "", problem.Critical))
-		report(who, problem.MessagesRejected, "rejected", severity, t.Rejected, t.Current.Rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
+		to := j.n.deadLetterAddress(j.k)
+		severity := max(problem.Warning, onlyIf(to == "", problem.Critical))
+		report(who, problem.MessagesRejected, "rejected", severity, t.Rejected, t.Current.Rejected, "were rejected"+cause, j.fate("deadLetterAddress", to))
 	}
 	if t.Expired > 0 {
 		planned := d.ExpiryAddress != "" || d.SetsTTL() // expiry is intended in a delay queue or a dead-letter queue

@@ -12,11 +12,7 @@ import (
 func (k *core) endTrafficInterval(y yielder) {
 	for _, n := range k.nodes {
 		if total, ok := n.totalTraffic(k); ok {
-			h := n.history()
-			left := h.window.EndInterval(total, k.since(0))
-			if d := h.drops; d != nil {
-				d.window.EndInterval(d.discarded, left, k.since(0))
-			}
+			n.history().window.EndInterval(total, k.since(0))
 		}
 		if h := n.past; h != nil {
 			h.refusal, h.failing, h.unsubscribed = h.recentRefusal(k), n.recentFailure(k), h.recentUnsubscribes(k)

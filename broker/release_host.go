@@ -4,7 +4,6 @@ import (
 	"bytes"
 
 	"qdrouter/amqp"
-	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
@@ -26,11 +25,10 @@ func (h releaseHost) Charge(bytes int64) { h.book().Charge(&h.l.linkAccount, byt
 
 func (h releaseHost) IsDequeued(message uint64) bool { return h.l.n.q.Leaving(queue.Seq(message)) }
 
-func releasePolicyOf(d *queue.Definition) clientrule.ReleasePolicy {
-	return clientrule.ReleasePolicy{
-		Never: d.CountReleases == queue.CountNever, Always: d.CountReleases == queue.CountAlways,
-		MaxAttempts: d.MaxDeliveryAttempts, Delays: d.Backoff.Delay != 0, DeadLetters: d.DeadLetterAddress != "",
-	}
+// countsReleases reports whether a repeated release is a failed delivery in the queue d. Without a
+// delivery limit or a redelivery delay, nothing depends on that.
+func countsReleases(d *queue.Definition) bool {
+	return d.CountReleases != queue.CountNever && (d.MaxDeliveryAttempts > 0 || d.Backoff.Delay > 0)
 }
 
 // isClientRelease reports whether a release comes from an application that takes part in no
@@ -44,30 +42,12 @@ func (s *session) isClientRelease(state amqp.Raw) bool {
 
 // failsByRelease records the outcome released, and reports whether it counts as a failed delivery.
 // The delivery must no longer count as unsettled, and its outcome is applied next.
-func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
-	l, policy := d.l, releasePolicyOf(d.l.n.q.Definition)
-	d.repeatedReleases = l.releases.Note(releaseHost{l}, policy, clientrule.Released{
+func (d *delivery) failsByRelease(outcome amqp.Raw) bool {
+	l := d.l
+	return countsReleases(l.n.q.Definition) && 0 < l.releases.Note(releaseHost{l}, clientrule.Released{
 		Message: uint64(d.seq), Ordinal: l.outcomes, Stage: d.stage,
 		ByApplication: !l.waypoint && !l.consumer.Browse && l.s.isClientRelease(outcome),
 		Stopping:      l.detached || l.e.Drain,
 		Empty:         l.unsettled == 0 && l.e.Credit() == 0,
 	})
-	switch policy.Judge(d.repeatedReleases) {
-	case clientrule.Counted:
-		return true
-	case clientrule.CountedIfRecorded:
-		return d.canRecordRelease(k)
-	case clientrule.KeptBeyondLimit:
-		k.discards.logKept(k, l.n, errNoDeadLetterAddress)
-	}
-	return false
-}
-
-// canRecordRelease reports whether the annotation limits allow adding a release count to the
-// message. The queue's first minAnnotationAllowance bytes are always allowed, so that a backlog
-// cannot prevent the dead-lettering of the message that causes it.
-func (d *delivery) canRecordRelease(k *core) bool {
-	n := d.l.n
-	m, _ := n.q.Get(d.seq)
-	return m.Annotations != nil || n.q.AnnotationSize() < minAnnotationAllowance || n.annotationLimit(k, nil, payload.WithRelease(&m)) == ""
 }

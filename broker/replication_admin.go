@@ -270,8 +270,10 @@ func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
 }
 
 // announceEvents tells the other sites that an update has turned a queue's replication on or off.
-// was is the previous setting. Turning it on also starts a sync of the queue's messages.
+// was is the previous setting. Turning it on also starts a sync of the queue's messages. The
+// queue's default dead-letter queue follows.
 func (n *node) announceEvents(k *core, was queue.Events) {
+	defer n.passEventsOn(k, was)
 	if n.q.Definition.Events != was && (n.q.Definition.Waypoint || n.isListedByName(k)) {
 		k.opts.Moved(n.q.Definition.Name) // the queue's lineage in the directory, which tells a replica from a shard, has changed
 	}

@@ -10,14 +10,22 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A topic moves between sites with its durable subscriptions, and a template with its queues and
-// topics (QUEUE 2.12). Such a group is called a family. The source hands over the whole family, and
-// the promoted site also promotes any member whose replica it creates only later.
+// A topic moves between sites with its durable subscriptions, a template with its queues and
+// topics, and a queue with its default dead-letter queue (QUEUE 2.12). Such a group is called a
+// family. The source hands over the whole family, and the promoted site also promotes any member
+// whose replica it creates only later.
 
-// parentOf returns the node with which a replicated queue moves: the topic of a subscription, or
-// the queue that represents a template. It returns nil if there is none.
+// parentOf returns the node with which a replicated queue moves: the topic of a subscription, the
+// source of a default dead-letter queue, or the queue that represents a template. It returns nil if
+// there is none.
 func (k *core) parentOf(d *queue.Definition) *node {
-	if d.Events != queue.AllEvents || (d.Waypoint && !d.Subscription.Declared) || isAnchor(d) {
+	if d.Events != queue.AllEvents || isAnchor(d) {
+		return nil
+	}
+	if n := k.deadLetterSource(d.Name); n != nil && n.q.Definition.Events == queue.AllEvents && !d.Topic.Enabled {
+		return n
+	}
+	if d.Waypoint && !d.Subscription.Declared {
 		return nil
 	}
 	if n := k.nodes[d.Subscription.Topic]; n != nil && n.topic != nil {
@@ -41,14 +49,17 @@ func (n *node) root(k *core) *node {
 	return n
 }
 
-// children returns the nodes that move between sites with n: a topic's subscriptions, or a
-// template's queues.
+// children returns the nodes that move between sites with n: a topic's subscriptions, a
+// template's queues, or a queue's default dead-letter queue.
 func (n *node) children(k *core) (all []*node) {
 	isChild := func(c *node) bool { return k.parentOf(c.q.Definition) == n }
 	if n.topic != nil {
 		return slices.DeleteFunc(n.topic.all(), func(c *node) bool { return !isChild(c) })
 	}
 	if !n.isAnchor {
+		if dead := n.deadLetterQueue(k); dead != nil && isChild(dead) {
+			return []*node{dead}
+		}
 		return nil
 	}
 	for _, c := range k.nodes {
@@ -206,7 +217,7 @@ func (g *replicationLog) serveHandovers(k *core) {
 func (n *node) checkJoin(k *core, d *queue.Definition) error {
 	if parent := k.parentOf(d); parent != nil && k.parentOf(n.q.Definition) == nil && n.role == queue.Live &&
 		(parent.role == queue.Former || parent.handoverDeadline != 0) {
-		return fmt.Errorf("cannot replicate %q: it would move with its template, which has been promoted at another site", d.Name)
+		return fmt.Errorf("cannot replicate %q: it would move with its template or source, which has been promoted at another site", d.Name)
 	}
 	return nil
 }

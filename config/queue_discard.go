@@ -37,7 +37,7 @@ func CheckDiscardLoops(t *EntityType, d *queue.Definition, find FindQueue) (warn
 		case renewsTTL:
 			return nil, problem("messages would expire endlessly, because every queue in the loop " + path + " has defaultTtl or maxTtl: remove one expiryAddress")
 		case len(loop) == 1:
-			warnings = append(warnings, problem("it names the queue itself, so those messages are lost: name another queue, or remove it"))
+			warnings = append(warnings, problem("it names the queue itself, so it cannot discard those messages: name another queue, or remove it"))
 		default:
 			warnings = append(warnings, problem("it leads back to this queue ("+path+"), so messages can return here: remove it from one of these queues"))
 		}
@@ -48,7 +48,7 @@ func CheckDiscardLoops(t *EntityType, d *queue.Definition, find FindQueue) (warn
 // discardLoop returns the queues, starting with d, through which the attribute attr leads back to d, or nil.
 func discardLoop(d *queue.Definition, attr string, find FindQueue) (loop []*queue.Definition) {
 	for at := d; at != nil && len(loop) < queue.MaxDiscardHops; {
-		to := at.DeadLetterAddress
+		to := at.NamedDeadLetterAddress()
 		if attr == "expiryAddress" {
 			to = at.ExpiryAddress
 		}

@@ -20,7 +20,7 @@ import (
 // fails it. Package bindstate decides which.
 func (qb *queueBinding) reconcile() {
 	if !qb.isClosed() {
-		if d := qb.core.checkDeclared(qb.client, qb.name); d != nil {
+		if d := qb.core.checkGuarded(qb.client, qb.name); d != nil {
 			qb.fail(d.Err)
 			return
 		}

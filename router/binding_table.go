@@ -73,7 +73,7 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 		t.core.reportBypass(name, links)
 	}
 	for _, l := range links {
-		denied := l.lacksDeclared && t.core.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) // reconcile detaches it
+		denied := l.lacksGuarded && t.core.catalog.IsGuardedBeyond(catalogConn{l.conn}, name) // reconcile detaches it
 		needsBinding := (l.adoptable || denied) && !l.hasBinding()
 		if !needsBinding || (q == nil && t.core.catalog.Serving(name, l.in != nil) == nil) {
 			continue

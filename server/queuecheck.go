@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/address"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/queuelink"
 )
@@ -40,7 +41,7 @@ func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 		for _, attr := range []string{"deadLetterAddress", "expiryAddress"} {
 			to := e.Str(attr)
 			plain := address.Plain(to)
-			if _, templated := templates[broker].Match(plain); to != "" && !templated && queues[queueKey{broker, plain}] == nil {
+			if _, templated := templates[broker].Match(plain); to != "" && (attr != "deadLetterAddress" || to != queue.NoDeadLetters) && !templated && queues[queueKey{broker, plain}] == nil {
 				warn(e, attr, "its broker has no queue '%s' in this file: messages for it wait until that queue exists", to)
 			}
 		}

@@ -121,9 +121,9 @@ type ReleaseRule uint8
 
 // The rules.
 const (
-	CountIfDeadLettered ReleaseRule = iota // counts only with a dead-letter address, and a release never drops the message
-	CountNever                             // never counts, and the message gets no redelivery delay
-	CountAlways                            // always counts, even if the message is then dropped
+	CountRepeated ReleaseRule = iota // counts
+	CountNever                       // never counts, and the message gets no redelivery delay
+	CountAlways                      // the same as CountRepeated; stored definitions have it
 )
 
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults
@@ -153,7 +153,7 @@ type Definition struct {
 	FlowStopSize         int64       // senders are stopped above this many bytes; 0 = off
 	FlowResumeSize       int64       // senders resume below this many bytes
 	Priorities           int         // number of priority levels, 1..10
-	DeadLetterAddress    string
+	DeadLetterAddress    string      // "" = the default dead-letter queue; see also [NoDeadLetters]
 	ExpiryAddress        string
 	MaxDeliveryAttempts  uint32 // failed deliveries after which a message is discarded; 0 = no limit
 	BackoffMillionths    uint32 `json:",omitzero" since:"4"` // the fractional part of the redelivery delay's multiplier, [Definition.BackoffFactor]
@@ -188,6 +188,17 @@ type Definition struct {
 	// are the messages that it had at its promotion; nil = unknown, so it accepts none from the
 	// sync. It is a pointer so that definitions can be compared with ==.
 	Came *[][2]Seq `json:",omitempty"`
+}
+
+// NoDeadLetters is the DeadLetterAddress of a queue that drops its rejected and failed messages.
+const NoDeadLetters = "none"
+
+// NamedDeadLetterAddress returns the queue or topic that DeadLetterAddress names, or "".
+func (d *Definition) NamedDeadLetterAddress() string {
+	if d.DeadLetterAddress == NoDeadLetters {
+		return ""
+	}
+	return d.DeadLetterAddress
 }
 
 // Forward is the part of a definition that makes a queue move its messages to another queue or

@@ -8,53 +8,7 @@ import (
 // Some clients report a failure with the outcome released, but all clients also use it to return
 // messages that the application has not seen. A release counts as a failure only if the same link
 // has released the message before, and has not stopped in between (QUEUE 3.11). In doubt, it does
-// not count. [Releases] detects repeated releases, and a [ReleasePolicy] decides their effect.
-
-// A ReleasePolicy has the settings of a queue that concern releases.
-type ReleasePolicy struct {
-	Never, Always bool   // the setting countReleases; both are false by default
-	MaxAttempts   uint32 // maxDeliveryAttempts; 0 = no limit
-	Delays        bool   // the queue has a redelivery delay
-	DeadLetters   bool   // the queue has a dead-letter address
-}
-
-// A ReleaseVerdict says whether a consumer's outcome released counts as a delivery attempt of the
-// message.
-type ReleaseVerdict uint8
-
-// The verdicts on a release.
-const (
-	Uncounted ReleaseVerdict = iota // not a delivery attempt, although a repeated release gets the redelivery delay
-	// KeptBeyondLimit is not a delivery attempt. The message was released often enough to reach
-	// maxDeliveryAttempts, but stays because its queue has no dead-letter address.
-	KeptBeyondLimit
-	CountedIfRecorded // a delivery attempt, if the message has space to record that it was a release
-	Counted           // a delivery attempt, like any failure
-)
-
-// Judge returns whether a release counts as a delivery attempt, given how often the link has
-// repeated it (see [Releases.Note]).
-func (p ReleasePolicy) Judge(repeats uint16) ReleaseVerdict {
-	switch {
-	case repeats == 0:
-		return Uncounted
-	case p.Always:
-		return Counted
-	case p.DeadLetters:
-		return CountedIfRecorded
-	case p.MaxAttempts > 0 && uint32(repeats)+1 >= p.MaxAttempts:
-		return KeptBeyondLimit
-	}
-	return Uncounted
-}
-
-// MayDrop reports whether a message that has used its last delivery attempt may be dropped if its
-// dead-letter address refuses it. By default, releases never cause a drop. failures counts the
-// message's attempts without the recorded releases, and repeats is not 0 if the last attempt ended
-// in a release.
-func (p ReleasePolicy) MayDrop(failures int64, repeats uint16) bool {
-	return p.Always || (repeats == 0 && failures >= int64(p.MaxAttempts))
-}
+// not count. [Releases] detects repeated releases.
 
 // Released describes one delivery that a consumer has released, and the state of its link
 // afterwards.
@@ -100,11 +54,9 @@ const (
 
 // Note records that the consumer has released a message, and returns how often it had released the
 // same message on this link before. It returns 0 if the release may merely return a prefetched
-// message, or if the queue's settings ignore releases.
-func (r *Releases) Note(h ReleaseHost, p ReleasePolicy, e Released) (repeats uint16) {
-	matters := !p.Never && (p.MaxAttempts > 0 || p.Delays)
-	mayBeFailure := e.ByApplication && !e.Stopping && e.Stage == Held
-	if !matters || !mayBeFailure {
+// message.
+func (r *Releases) Note(h ReleaseHost, e Released) (repeats uint16) {
+	if mayBeFailure := e.ByApplication && !e.Stopping && e.Stage == Held; !mayBeFailure {
 		return 0
 	}
 	if r.table == nil {

@@ -35,7 +35,7 @@ func TestReleaseRepeatsUntilTheLinkStops(t *testing.T) {
 			case '.':
 			default:
 				released := Released{Message: uint64(unicode.ToLower(e)), Ordinal: ordinal, ByApplication: true, Empty: unicode.IsUpper(e)}
-				got += fmt.Sprint(r.Note(&h, ReleasePolicy{MaxAttempts: 3}, released))
+				got += fmt.Sprint(r.Note(&h, released))
 			}
 			ordinal++
 		}
@@ -47,44 +47,19 @@ func TestReleaseRepeatsUntilTheLinkStops(t *testing.T) {
 }
 
 func TestWhichReleasesCount(t *testing.T) {
-	type verdicts [3]ReleaseVerdict
-	always, usual := ReleasePolicy{Always: true, MaxAttempts: 3}, Released{ByApplication: true}
-	for _, c := range []struct {
-		policy  ReleasePolicy
-		release Released
-		want    verdicts // on three releases of one message
-	}{
-		{always, usual, verdicts{Uncounted, Counted, Counted}},
-		{always, Released{}, verdicts{}},
-		{always, Released{ByApplication: true, Stopping: true}, verdicts{}},
-		{always, Released{ByApplication: true, Stage: RolledBack}, verdicts{}},
-		{ReleasePolicy{Always: true}, usual, verdicts{}},
-		{ReleasePolicy{Always: true, Delays: true}, usual, verdicts{Uncounted, Counted, Counted}},
-		{ReleasePolicy{Delays: true}, usual, verdicts{}},
-		{ReleasePolicy{MaxAttempts: 3}, usual, verdicts{Uncounted, Uncounted, KeptBeyondLimit}},
-		{ReleasePolicy{MaxAttempts: 3, DeadLetters: true}, usual, verdicts{Uncounted, CountedIfRecorded, CountedIfRecorded}},
-		{ReleasePolicy{Never: true, MaxAttempts: 3, DeadLetters: true}, usual, verdicts{}},
+	for release, want := range map[Released][3]uint16{ // the repeats at three releases of one message
+		{ByApplication: true}:                    {0, 1, 2},
+		{}:                                       {},
+		{ByApplication: true, Stopping: true}:    {},
+		{ByApplication: true, Stage: RolledBack}: {},
 	} {
 		var r Releases
-		var got verdicts
+		var got [3]uint16
 		for i := range got {
-			got[i] = c.policy.Judge(r.Note(new(tightHost), c.policy, c.release))
+			got[i] = r.Note(new(tightHost), release)
 		}
-		if got != c.want {
-			t.Errorf("%+v: got %v", c, got)
-		}
-	}
-}
-
-func TestOnlyFailuresDropAMessageByDefault(t *testing.T) {
-	for _, c := range []struct {
-		always   bool
-		failures int64
-		repeats  uint16
-		want     bool
-	}{{false, 3, 0, true}, {false, 2, 0, false}, {false, 3, 1, false}, {true, 1, 2, true}} {
-		if got := (ReleasePolicy{Always: c.always, MaxAttempts: 3}).MayDrop(c.failures, c.repeats); got != c.want {
-			t.Errorf("%+v: got %v", c, got)
+		if got != want {
+			t.Errorf("%+v: got %v, want %v", release, got, want)
 		}
 	}
 }
@@ -95,7 +70,7 @@ func TestMessagesTakeTurnsWithoutSpareMemory(t *testing.T) {
 	var h tightHost
 	repeated := map[uint64]bool{} // these have gone to the dead-letter queue
 	for i := range uint64(20 * messages) {
-		if m := i % messages; !repeated[m] && r.Note(&h, ReleasePolicy{MaxAttempts: 1}, Released{Message: m, ByApplication: true}) > 0 {
+		if m := i % messages; !repeated[m] && r.Note(&h, Released{Message: m, ByApplication: true}) > 0 {
 			repeated[m] = true
 		}
 	}

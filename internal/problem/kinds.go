@@ -104,7 +104,6 @@ const (
 	MessagesRejected  Kind = "messages-rejected"
 	MessagesExpired   Kind = "messages-expired"
 	MessagesDisplaced Kind = "messages-displaced"
-	QueueDrops        Kind = "queue-drops"
 	Duplicates        Kind = "duplicates"
 	ReleaseLoop       Kind = "release-loop"
 	MessageFails      Kind = "message-fails"
@@ -244,8 +243,8 @@ var Kinds = []Description{
 	{Kind: AutoLinkShared, Meaning: "The clients of an autolink share one link, and can lose messages", Report: "--autolinks",
 		Remedy: "remove that cause, or use a link route"},
 
-	{Kind: DeadLettersWait, Meaning: "Dead letters wait for a missing or full queue", Report: "--why", Doctor: Strict,
-		Remedy: "create their destination on the same broker, make space in it, or change deadLetterAddress or expiryAddress"},
+	{Kind: DeadLettersWait, Meaning: "Dead letters wait, because their destination cannot take them", Report: "--why", Doctor: Strict,
+		Remedy: "create their destination on the same broker, give it space or a subscription, or change deadLetterAddress or expiryAddress"},
 	{Kind: ForwardWaits, Meaning: "Messages wait for the target of a `forwardTo`", Report: "--why", Doctor: Strict,
 		Remedy: "create the target, make space in it, or restore the path to it"},
 	{Kind: ForwardRejected, Meaning: "The target of a `forwardTo` rejects messages", Report: "--why", Doctor: Strict,
@@ -262,14 +261,12 @@ var Kinds = []Description{
 		Remedy: "unless that is intended, consume sooner, or raise the time to live"},
 	{Kind: MessagesDisplaced, Meaning: "A ring queue drops nearly all its messages", Report: "--why", Doctor: Strict,
 		Remedy: "add consumers, or raise the limit"},
-	{Kind: QueueDrops, Meaning: "A queue keeps dropping at least a tenth of its messages, which expire, are rejected or fail too often", Report: "--why",
-		Remedy: "set an expiryAddress or deadLetterAddress to keep such messages; consume sooner, or see the consumer's log"},
 	{Kind: Duplicates, Meaning: "Nearly all messages of a queue are discarded as duplicates", Report: "--why", Doctor: Strict,
 		Remedy: "give each message its own message-id"},
 	{Kind: ReleaseLoop, Meaning: "Consumers release messages in a loop, and accept none", Report: "--why", Doctor: Strict,
-		Remedy: "fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
+		Remedy: "fix the consumer, or set maxDeliveryAttempts"},
 	{Kind: MessageFails, Meaning: "One message returns from its consumers again and again", Report: "--why",
-		Remedy: "inspect it with qdmanage browse; fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
+		Remedy: "inspect it with qdmanage browse; fix the consumer, or set maxDeliveryAttempts"},
 	{Kind: OpenTransaction, Meaning: "A sender does not commit its transaction", Report: "--why",
 		Remedy: "make that client commit, or close its connection to roll the transaction back"},
 	{Kind: ConsumerBlocks, Meaning: "The active consumer, or the owner of a message group, makes no progress", Report: "--why",

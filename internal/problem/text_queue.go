@@ -75,7 +75,7 @@ func SubscriptionLabel(queue, name, client string, declared bool) string {
 func DiscardText(setting, to string, someLost bool) string {
 	switch {
 	case to == "":
-		return "they were dropped, because no " + setting + " is set"
+		return "they were dropped, because it has no " + setting
 	case someLost:
 		return "its " + setting + " is " + to
 	}

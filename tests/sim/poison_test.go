@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"qdrouter/internal/queuelink"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
@@ -39,6 +40,7 @@ func addPoison(r *run) {
 }
 
 // addDeadLetters adds a queue whose consumers reject some messages and fail others, once or always, and whose messages may expire.
+// With an odd seed, the queue has the default dead-letter queue.
 func addDeadLetters(r *run) {
 	at := r.place(true)
 	var limit Attributes
@@ -47,10 +49,15 @@ func addDeadLetters(r *run) {
 	}
 	dead, expired := r.declare(at, history.Queue, "dead", limit).Name, r.declare(at, history.Queue, "expired", nil).Name
 	attempts, delay := Pick(r.random, 1, 3), Pick(r.random, 0, 2*time.Second)
-	queue := r.declare(at, history.Queue, "jobs", Attributes{
-		"maxDeliveryAttempts": attempts, "redeliveryDelay": delay.Milliseconds(),
-		"deadLetterAddress": r.fullName(dead), "expiryAddress": r.fullName(expired),
-	})
+	settings := Attributes{"maxDeliveryAttempts": attempts, "redeliveryDelay": delay.Milliseconds(), "expiryAddress": r.fullName(expired)}
+	byDefault := r.seed%2 == 1
+	if !byDefault {
+		settings["deadLetterAddress"] = r.fullName(dead)
+	}
+	queue := r.declare(at, history.Queue, "jobs", settings)
+	if byDefault {
+		dead, limit = queuelink.DeadLetterName(queue.Name), nil
+	}
 	queue.MaxAttempts, queue.RedeliveryDelay = attempts, delay
 	r.addProducers(production{to: queue, ttl: 8 * time.Second})
 	r.addConsumers(queue, 1+r.random.IntN(2), &r.forwarding, func(a *app, _ *Session, how *consumption) {

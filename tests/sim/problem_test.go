@@ -53,8 +53,7 @@ func (r *run) isListed(f *history.Fault) bool {
 
 // lifetimes has the problems that outlast their cause by a stated time.
 var lifetimes = map[problem.Kind]time.Duration{
-	problem.Elections:  5 * time.Minute,                // QUEUE 13.4
-	problem.QueueDrops: 5*time.Minute + 15*time.Second, // after the end of the last lossy interval (MG 18)
+	problem.Elections: 5 * time.Minute, // QUEUE 13.4
 }
 
 // inspectProblems checks that no problem outlasts its lifetime once the faults have ended and the applications have left.

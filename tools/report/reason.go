@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"qdrouter/internal/problem"
@@ -48,11 +47,6 @@ func (r reason) rank() int {
 		return len(reasonCodes) + 1 // the messages were forwarded, and another router names the consumer
 	}
 	return r.code.rank()
-}
-
-// isMomentary reports whether the reason is about a few messages or a short wait, and is no problem yet.
-func (r reason) isMomentary() bool {
-	return r.severity == severityNormal && slices.Contains([]reasonCode{codeQueueFull, codeUnsettled, codeNoCredit, codeRejected, codeExpired}, r.code)
 }
 
 // awaitsConsumer reports whether a missing consumer is no fault, because the messages wait in a broker.

@@ -43,7 +43,6 @@ const (
 	codeDispatchRouter  reasonCode = "older-router" // scripts match the code, so it keeps this text
 	codeOtherSite       reasonCode = "other-site"
 	codePathLost        reasonCode = "path-lost"
-	codeQueueDrops      reasonCode = "queue-drops"
 	codeQueueFull       reasonCode = "queue-full"
 	codeRateLimit       reasonCode = "rate-limit"
 	codeRedelivered     reasonCode = "redelivered"
@@ -139,7 +138,6 @@ var reasonCodes = []codeRule{
 	{code: codeVolatile},
 	{code: codeNoSubscription, blocks: true},
 	{code: codeNoConsumer, blocks: true, listed: problem.StaleReplyAddress, use: useAsCause},
-	{code: codeQueueDrops},
 	{code: codeRateLimit, blocks: true},
 	{code: codeNoSender, blocks: true},
 

@@ -125,26 +125,11 @@ func annotationText(payload []byte, key amqp.Symbol) string {
 	return string(text)
 }
 
-// By default, releases can take a message to its dead-letter address, but only real failures can
-// drop it (QUEUE 3.11). So a message records how many of its failed deliveries were releases. The
-// record is an added annotation, which every release of the broker stores and replicates with the
-// delivery count. Consumers do not get it.
+// A message that 0.5.0 has stored may have this added annotation, which counts its releases.
+// Consumers do not get it.
 const releaseCountAnnotation = "x-opt-qd.releases"
 
 func isReleaseCount(key []byte) bool { return string(key) == releaseCountAnnotation }
-
-// ReleaseCount returns how many of a message's failed deliveries were releases.
-func ReleaseCount(m *queue.Message) int64 {
-	count, _ := queuelink.Lookup(m.Annotations, releaseCountAnnotation).Int()
-	return count
-}
-
-// WithRelease returns m.Annotations with the release count increased by one. That count says how
-// many of the message's failed deliveries were only releases.
-func WithRelease(m *queue.Message) []byte {
-	count := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol(releaseCountAnnotation), Value: ReleaseCount(m) + 1}})
-	return bytes.Clone(MergeAnnotations(m.Annotations, count))
-}
 
 // WithoutReleaseCount returns a message's added annotations without the release count, or nil if
 // none remain.

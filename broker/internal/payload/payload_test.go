@@ -31,7 +31,9 @@ func delivered(m *queue.Message) []byte {
 func TestChangesKeepWhatTheSenderHasWritten(t *testing.T) {
 	changes := []func(*queue.Message){
 		func(m *queue.Message) { m.DeliveryCount++ },
-		func(m *queue.Message) { m.Annotations = WithRelease(m) },
+		func(m *queue.Message) {
+			m.Annotations = MergeAnnotations(m.Annotations, amqp.AppendValue(nil, annotation(releaseCountAnnotation, int64(1))))
+		},
 		func(m *queue.Message) {
 			m.Annotations = MergeAnnotations(m.Annotations, amqp.AppendValue(nil, annotation("x-added", true)))
 		},

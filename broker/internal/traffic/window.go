@@ -61,12 +61,10 @@ type Recent struct {
 	SinceOffer, SinceDelivery time.Duration
 }
 
-// EndInterval ends an interval at the time now, given the totals. It returns how many messages
-// have left the queue in that interval.
-func (w *Window) EndInterval(total Counts, now time.Duration) (left int32) {
-	w.in, w.out, left = tally{}, tally{}, total.minus(w.ended).Left()
+// EndInterval ends an interval at the time now, given the totals.
+func (w *Window) EndInterval(total Counts, now time.Duration) {
+	w.in, w.out = tally{}, tally{}
 	w.advance(total, now)
-	return left
 }
 
 // Read returns the window's traffic at the time now, given the totals. It judges the unfinished

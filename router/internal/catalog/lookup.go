@@ -208,15 +208,20 @@ func (c *Catalog) HasTopicOf(name string) bool {
 	return ok && len(c.LookupTopic(topic).Holders) > 0
 }
 
-// IsDeclaredBeyond reports whether a name is a declared subscription at a broker that is not the
-// peer's own.
-func (c *Catalog) IsDeclaredBeyond(peer Conn, name string) bool {
-	topic, _, _ := queuelink.SplitDeclared(name)
-	q, t := c.names.Resolve(name), c.names.Resolve(topic)
-	if q == nil || q.Template || t == nil {
+// IsGuardedBeyond reports whether a name is a declared subscription or a default dead-letter queue
+// at a broker that is not the peer's own.
+func (c *Catalog) IsGuardedBeyond(peer Conn, name string) bool {
+	q := c.names.Resolve(name)
+	if q == nil {
 		return false
 	}
-	return t.AsKind(true).IsTopic() && slices.ContainsFunc(q.Holders, func(h directory.Holder) bool {
+	if queuelink.DeadLetterSource(name) == "" {
+		topic, _, _ := queuelink.SplitDeclared(name)
+		if t := c.names.Resolve(topic); q.Template || t == nil || !t.AsKind(true).IsTopic() {
+			return false
+		}
+	}
+	return slices.ContainsFunc(q.Holders, func(h directory.Holder) bool {
 		via, _ := c.Route(h.Host, "")
 		return !h.Topic && via != peer
 	})

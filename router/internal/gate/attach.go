@@ -76,8 +76,8 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 		}
 	}
 	p := who.CheckAttach(a, others)
-	if p.denied == nil && who.LacksDeclared(a) {
-		p.lacksDeclared = who.Role != Edge || !who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: p.name.String()})
+	if p.denied == nil && who.LacksGuarded(a) {
+		p.lacksGuarded = who.Role != Edge || !who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: p.name.String()})
 	}
 	if d := p.denied; d != nil && d.Setting == "sources" && h.ResumesSubscription(a) {
 		p.denied, p.routable = nil, false

@@ -111,12 +111,17 @@ func (who Principal) MayHost(rec queuelink.Record) bool {
 	case rec.Kind == queuelink.Serves, queuelink.IsTemporary(rec.Name):
 		return who.Trust.sponsor == ""
 	}
-	receives, delivers := rights.hostingLists()
-	if rec.Kind.OfTemplate() {
+	if receives, delivers := rights.hostingLists(); rec.Kind.OfTemplate() {
 		return hasTemplate(receives, rec.Name, user) && hasTemplate(delivers, rec.Name, user)
 	}
-	topic, _, declared := queuelink.SplitDeclared(rec.Name) // a peer that may publish to the topic can fill its subscriptions anyway
-	return hasQueue(receives, rec.Name, user) && (delivers.Has(rec.Name, user) || (declared && delivers.Has(topic, user)))
+	return who.mayHostName(rec.Name) || who.mayHostDeadLetters(rec.Name)
+}
+
+// mayHostName reports whether the principal's rights list a queue or topic for hosting.
+func (who Principal) mayHostName(name string) bool {
+	receives, delivers := who.Rights.hostingLists()
+	topic, _, declared := queuelink.SplitDeclared(name) // a peer that may publish to the topic can fill its subscriptions anyway
+	return hasQueue(receives, name, who.User) && (delivers.Has(name, who.User) || (declared && delivers.Has(topic, who.User)))
 }
 
 // MayList reports whether policy lets an edge router have an entry in its broker's list of queues

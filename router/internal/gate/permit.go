@@ -8,10 +8,10 @@ import (
 // A Permit is the result of checking an attach against policy: a denial, or the checked address
 // that the link may use. The zero value allows a link without an address.
 type Permit struct {
-	denied, deniedIfRouted           *Denial
-	name                             address.Name
-	notFound                         *amqp.Error
-	tooLong, routable, lacksDeclared bool
+	denied, deniedIfRouted          *Denial
+	name                            address.Name
+	notFound                        *amqp.Error
+	tooLong, routable, lacksGuarded bool
 }
 
 // Denied returns why the attach is refused, or nil.
@@ -33,9 +33,9 @@ func (p Permit) IsRoutable() bool { return p.routable }
 // DeniedIfRouted returns the denial that applies if a link route takes the link, or nil.
 func (p Permit) DeniedIfRouted() *Denial { return p.deniedIfRouted }
 
-// LacksDeclared reports whether the link must be refused once its name is known as a declared
-// subscription.
-func (p Permit) LacksDeclared() bool { return p.lacksDeclared }
+// LacksGuarded reports whether the link must be refused once its name is known as a declared
+// subscription or a default dead-letter queue.
+func (p Permit) LacksGuarded() bool { return p.lacksGuarded }
 
 // AfterSearch returns the permit of a receiver without a source, after the embedded brokers have
 // found no durable subscription for it. refusal applies unless a link route takes the link.

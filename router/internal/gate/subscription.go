@@ -76,19 +76,27 @@ func (who Principal) Grant(name string) queuelink.Grant {
 	return queuelink.GrantOf(name, who.Tenant, who.Rights.Sources, false, who.User)
 }
 
-// A wildcard among the sources does not open a topic's declared subscriptions (QUEUE 7.13). Other
-// addresses may have the form TOPIC::NAME too, so the gate only marks the link. It is refused when
-// the name is known as a subscription, which may be after the attach.
+// A wildcard among the sources is not enough for a guarded queue: a declared subscription
+// (QUEUE 7.13), or a default dead-letter queue (QUEUE 3.19). Other addresses may have such names
+// too, so the gate only marks the link. It is refused when the name is known as such a queue, which
+// may be after the attach.
 
-// LacksDeclared reports whether policy refuses an attach if its address is a declared subscription.
-func (who Principal) LacksDeclared(a *amqp.Attach) bool {
-	return who.Rights != nil && a.Role == amqp.RoleReceiver &&
-		queuelink.LacksDeclared(who.Rights.Sources, address.Plain(RequestedAddress(a)), who.User)
+// LacksGuarded reports whether policy refuses an attach if its address is a guarded queue.
+func (who Principal) LacksGuarded(a *amqp.Attach) bool {
+	return who.Rights != nil && a.Role == amqp.RoleReceiver && who.lacksGuarded(address.Plain(RequestedAddress(a)))
 }
 
-// DenyDeclared returns the denial of a link that lacks the right to a declared subscription.
-func DenyDeclared(name string) *Denial {
-	return &Denial{ErrUnauthorized, "a declared subscription needs an item with '::' among the sources", "receiver link '" + name + "'", ".  A declared subscription needs an item with '::'"}
+func (who Principal) lacksGuarded(name string) bool {
+	return queuelink.LacksDeclared(who.Rights.Sources, name, who.User) || who.Rights.LacksDeadLetters(name, who.User)
+}
+
+// DenyGuarded returns the denial of a link that lacks the right to a guarded queue.
+func DenyGuarded(name string) *Denial {
+	subject := "receiver link '" + name + "'"
+	if queuelink.DeadLetterSource(name) != "" {
+		return &Denial{ErrUnauthorized, "a dead-letter queue needs its source, or its exact name, among the sources", subject, ".  A dead-letter queue needs its source or its exact name"}
+	}
+	return &Denial{ErrUnauthorized, "a declared subscription needs an item with '::' among the sources", subject, ".  A declared subscription needs an item with '::'"}
 }
 
 // allowsDeclaredWildcard reports false if an address is that of a declared wildcard subscription,

@@ -21,8 +21,7 @@ func (who Principal) MayWatch(full string) bool {
 	if who.Rights == nil {
 		return true
 	}
-	sources := who.Rights.Sources
-	return who.mayUse(sources, written, name) && !queuelink.LacksDeclared(sources, name.String(), who.User)
+	return who.mayUse(who.Rights.Sources, written, name) && !who.lacksGuarded(name.String())
 }
 
 // MayWatchDetours reports whether the peer may also see an address's messages on their way into a

@@ -208,7 +208,7 @@ func TestDeadLettersOfAnotherUserObeyTheSubscribersDiskQuota(t *testing.T) {
 			producer.Put(message)
 			consumer.Receive(1)[0].Settle(StateRejected)
 		}
-		m.Await("queue", "acme/work", Attributes{"msgDepth": 0, "undeliverable": 18})
+		m.Await("queue", "acme/work", Attributes{"msgDepth": 18, "deadLettersWaiting": 18, "undeliverable": 0})
 	})
 }
 

@@ -325,3 +325,37 @@ func TestRequestDeletesABrokerThatARunningReloadHasAdded(t *testing.T) {
 	}
 	r.AwaitLog("Configuration read again")
 }
+
+// QUEUE 3.19.
+func TestDefaultDeadLetterQueueMovesWithItsSource(t *testing.T) {
+	t.Parallel()
+	for name, promote := range map[string]func(SitePair){
+		"failover":   SitePair.FailOver,
+		"switchover": func(p SitePair) { p.Second.PromoteAll(false) },
+		"source only": func(p SitePair) {
+			p.Second.Agent(p.T).Must("PROMOTE", "queue", "orders", nil)
+			time.Sleep(3 * time.Second)
+		},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			p := StartSitePair(t, nil, nil)
+			p.Hub.Publish("orders", "before", "after")
+			l := p.Hub.Connect(t).Receiver("orders")
+			l.Fetch("before").Settle(StateRejected)
+			p.Second.AwaitReplica("orders.dead", 1)
+			promote(p)
+			l.Fetch("after").Settle(StateRejected)
+			p.Second.Agent(t).Await("queue", "orders.dead", Attributes{"msgDepth": 2})
+			p.Hub.ExpectQueued("orders.dead", "before", "after")
+		})
+	}
+	Simulated(t, "replicated later", func(t *Simulation) {
+		p := StartSitePair(t, []string{QueueSection("q")}, nil)
+		p.Hub.Publish("q", "m")
+		p.Hub.Connect(t).Receiver("q").Fetch("m").Settle(StateRejected)
+		a := p.First.Agent(t)
+		a.Await("queue", "q.dead", Attributes{"msgDepth": 1})
+		a.ChangeQueue("q", "generateQueueEvents", 2)
+		p.Second.AwaitReplica("q.dead", 1)
+	})
+}

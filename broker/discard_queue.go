@@ -1,0 +1,163 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// This file has the default dead-letter queue (QUEUE 3.19). It is an ordinary queue, which every
+// release can store and replicate: only its name ties it to its source.
+
+// deadLetterAddress returns where the queue's rejected and failed messages go, or "".
+func (n *node) deadLetterAddress(k *core) string {
+	if n.usesDefaultDeadLetters(k) {
+		return queuelink.DeadLetterName(n.q.Definition.Name)
+	}
+	return n.q.Definition.NamedDeadLetterAddress()
+}
+
+// usesDefaultDeadLetters reports whether the default applies to the queue's failed messages: they
+// go to its default dead-letter queue or, if it is such a queue, stay in it.
+func (n *node) usesDefaultDeadLetters(k *core) bool {
+	return n.q.Definition.DeadLetterAddress == "" && n.topic == nil && n.holdsClientMessages() && !n.isShortLived(k)
+}
+
+// keepsFailed reports whether the queue is a default dead-letter queue, which has none of its own.
+func (n *node) keepsFailed(k *core) bool {
+	return n.usesDefaultDeadLetters(k) && queuelink.DeadLetterSource(n.q.Definition.Name) != ""
+}
+
+// isShortLived reports whether the queue ends with its client: it is temporary or dynamic, or a
+// non-durable subscription.
+func (n *node) isShortLived(k *core) bool {
+	d := n.q.Definition
+	isDynamic := !d.Durable && d.Lifetime != queue.Manual && strings.Contains(d.Name, k.opts.Dynamic.Name) // a tenant's prefix may come first
+	return n.isVolatile() || isDynamic
+}
+
+// deadLetterSource returns the queue whose default dead-letter queue is called name, or nil.
+func (k *core) deadLetterSource(name string) *node {
+	source := queuelink.DeadLetterSource(name)
+	if source == "" {
+		return nil
+	}
+	if n := k.lookupConfigured(source); n != nil && n.usesDefaultDeadLetters(k) && !n.keepsFailed(k) {
+		return n
+	}
+	return nil
+}
+
+// deadLetterQueue returns the node that has the name of the default dead-letter queue of n. It
+// returns nil if there is none, or if n does not use that queue.
+func (n *node) deadLetterQueue(k *core) *node {
+	if !n.usesDefaultDeadLetters(k) {
+		return nil
+	}
+	return k.nodes[queuelink.DeadLetterName(n.q.Definition.Name)]
+}
+
+// findDestination returns the queue or topic for the messages that n discards for the cause c, and
+// creates it if necessary and possible.
+func (n *node) findDestination(k *core, name address.Name, c *cause) (*node, *amqp.Error) {
+	if c.reason == queue.Expired || !n.usesDefaultDeadLetters(k) {
+		if e := n.admitDeadLetterQueue(k, name); e != nil {
+			return nil, e
+		}
+		return k.findOrCreate(name, nil)
+	}
+	target := k.lookup(name)
+	if target == nil {
+		return n.createDeadLetterQueue(k)
+	}
+	switch source, d := n.q.Definition, target.q.Definition; {
+	case target.topic != nil:
+		return target, errNameTaken(name, "a topic")
+	case source.Durable && !d.Durable:
+		return target, errNameTaken(name, "a queue in memory")
+	case source.Events == queue.AllEvents && d.Events != queue.AllEvents:
+		return target, errNameTaken(name, "a queue that is not replicated")
+	}
+	return k.findOrCreate(name, nil)
+}
+
+func errNameTaken(name address.Name, by string) *amqp.Error {
+	return &amqp.Error{Description: fmt.Sprintf("%q, the name of the default dead-letter queue, belongs to %s", name, by)}
+}
+
+// admitDefaultQueue returns why the user who is charged for n cannot have its default dead-letter
+// queue too, or nil.
+func (n *node) admitDefaultQueue(k *core) *amqp.Error {
+	k.classifyQueues()
+	if n.onDemand == nil {
+		return nil
+	}
+	name := n.deadLetterAddress(k)
+	return k.quotas.CheckQueue(name, n.onDemand.User(), n.deadLetterTemplate(k, name).limit())
+}
+
+// deadLetterTemplate returns the template that has created n, if it also covers name, the default
+// dead-letter queue of n. Otherwise it returns nil.
+func (n *node) deadLetterTemplate(k *core, name string) *Template {
+	if t, ok := k.templates.Match(name); ok && n.onDemand != nil && t == n.onDemand.template {
+		return t
+	}
+	return nil
+}
+
+// createDeadLetterQueue creates the default dead-letter queue of n, and charges it to the same
+// user.
+func (n *node) createDeadLetterQueue(k *core) (*node, *amqp.Error) {
+	if e := n.admitDefaultQueue(k); e != nil {
+		return nil, e
+	}
+	source, d := n.q.Definition, k.opts.Dynamic // the broker's default limits
+	d.Name, d.Durable, d.Events, d.Lifetime = n.deadLetterAddress(k), source.Durable, source.Events, queue.Manual
+	if source.MaxSize == 0 || (d.MaxSize > 0 && source.MaxSize > d.MaxSize) {
+		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = source.MaxSize, source.FlowStopSize, source.FlowResumeSize
+	}
+	if source.Lifetime != queue.Manual || n.isClientSubscription() { // no operator will clean up after such a source
+		d.Lifetime = queue.WithoutLinksOrMessages
+	}
+	t := n.deadLetterTemplate(k, d.Name)
+	d.Waypoint = t == nil && (source.Waypoint || k.isAdvertised(address.NameOf(cmp.Or(source.Subscription.Topic, source.Name))))
+	if n.onDemand == nil {
+		made, e := k.declareForOperator(&d)
+		k.opts.Moved(d.Name)
+		return made, e
+	}
+	made, e := k.declare(&d)
+	if e == nil {
+		made.meter(k, n.onDemand.User(), &onDemand{template: t, dynamic: t == nil, creatorUnknown: n.onDemand.creatorUnknown})
+		k.opts.Moved(d.Name)
+	}
+	return made, e
+}
+
+// passEventsOn changes the replication of the queue's default dead-letter queue along with its own,
+// whose previous setting is was.
+func (n *node) passEventsOn(k *core, was queue.Events) {
+	events := n.q.Definition.Events
+	if events == was {
+		return
+	}
+	if dead := n.deadLetterQueue(k); dead != nil && dead.topic == nil && dead.role == queue.Live && dead.q.Definition.Events == was {
+		d := *dead.q.Definition
+		d.Events = events
+		_, _ = dead.update(k, d) // only a change of durability or limits can fail or take several steps
+	}
+}
+
+// checkDeadLetters returns why policy refuses a direct client's receiver at n, if that is a default
+// dead-letter queue.
+func (c *conn) checkDeadLetters(n *node, a *amqp.Attach) *amqp.Error {
+	if c.supervisor == nil || n.topic != nil || queuelink.DeadLetterSource(n.q.Definition.Name) == "" {
+		return nil
+	}
+	return c.supervisor.AttachDeclared(a)
+}
