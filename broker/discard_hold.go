@@ -145,9 +145,9 @@ func (n *node) fullness() float64 {
 	return ratio
 }
 
-// waitsFor reports whether the dead letters of n wait for a destination that is live at another
-// site. A queue that is not fully replicated cannot move to that site, and would fill up. It
-// therefore waits only if the destination's promotion has begun.
+// waitsFor reports whether n waits for the promotion of a destination that is live at another site.
+// A queue that is not fully replicated cannot move to that site, so it waits only for a promotion
+// that has begun. Otherwise the destination refuses its messages; see refuse.
 func waitsFor(k *core, n, destination *node) bool {
 	return destination.q.Definition.Role.Elsewhere() && (n.q.Definition.Events == queue.AllEvents || destination.isArriving(k))
 }

@@ -87,8 +87,9 @@ func TestMetricsOfQueuesTopicsAndSubscriptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	const webhooks, news = `{broker="broker",queue="webhooks"} `, `{broker="broker",topic="news"} `
-	page := r.awaitMetrics("qdr_queue_messages"+webhooks+"4", "qdr_queue_consumers"+webhooks+"1", "qdr_queue_unsettled_messages"+webhooks+"2",
-		"qdr_queue_limit_messages"+webhooks+"10", "qdr_queue_limit_bytes"+webhooks+"4096", "qdr_queue_undeliverable_total"+webhooks+"1",
+	page := r.awaitMetrics("qdr_queue_messages"+webhooks+"5", "qdr_queue_consumers"+webhooks+"1", "qdr_queue_dead_letters_waiting"+webhooks+"1",
+		"qdr_queue_unsettled_messages"+webhooks+"2",
+		"qdr_queue_limit_messages"+webhooks+"10", "qdr_queue_limit_bytes"+webhooks+"4096", "qdr_queue_undeliverable_total"+webhooks+"0",
 		`qdr_queue_consumers{broker="broker",queue="idle0"} 0`, `qdr_queue_oldest_message_age_seconds{broker="broker",queue="idle0"} 0`,
 		"qdr_topic_subscriptions"+news+"251", "qdr_topic_published_total"+news+"2", "qdr_topic_messages"+news+"502",
 		`qdr_broker_transient_queues{broker="broker"} 250`, `qdr_broker_transient_messages{broker="broker"} 500`, `qdr_broker_omitted_queues{broker="broker"} 0`)

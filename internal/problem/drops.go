@@ -25,8 +25,8 @@ const (
 // Words describes it in a sentence.
 var DropReasons = [...]struct{ Key, Words string }{
 	DropExpired:       {"expired", "expired without an expiryAddress"},
-	DropRejected:      {"rejected", "rejected without a deadLetterAddress"},
-	DropDeliveryLimit: {"deliveryLimit", "reached maxDeliveryAttempts without a deadLetterAddress"},
+	DropRejected:      {"rejected", "rejected without a dead-letter queue"},
+	DropDeliveryLimit: {"deliveryLimit", "reached maxDeliveryAttempts without a dead-letter queue"},
 	DropUndeliverable: {"undeliverable", "not taken by the dead-letter or expiry queue"},
 	DropRing:          {"ring", "displaced by newer ones (limitPolicy ring)"},
 	DropMissed:        {"missed", "not enqueued, for example because the subscription was full"},

@@ -32,17 +32,15 @@ func repeatedReleaseIsDeadLettered(c *cell) {
 	expectDeadLetter(c.browseDeadLetters("poison")[0], began, Attributes{"reason": "delivery-limit", "attempts": maxAttempts})
 }
 
-// releasedMessageIsKept releases a message whose queue has a delivery limit, but no dead-letter address.
+// releasedMessageIsKept releases a message whose queue has a delivery limit, and the default dead-letter queue.
 func releasedMessageIsKept(c *cell) {
 	producer, consumer := c.producer(), c.consumer()
 	c.ready()
-	producer.Put(Durable("later"))
-	for range 4 {
-		d := consumer.Fetch("later")
-		ExpectDeliveryCount(d, 0)
-		Release(d)
-	}
-	Accept(consumer.Fetch("later"))
+	producer.Put(Durable("poison"))
+	Release(consumer.Fetch("poison"))
+	Release(consumer.Fetch("poison"))
+	c.awaitStats(c.queue, Attributes{"msgDepth": 0})
+	Accept(c.receiverOn(c.connect(), c.queue+".dead").Fetch("poison"))
 }
 
 func repeatedReleaseIsDelayed(c *cell) {
@@ -60,7 +58,7 @@ func repeatedReleaseIsDelayed(c *cell) {
 	}
 }
 
-// returnedPrefetchNeverFails returns messages in each way that does not mean a failure. One failure would drop them.
+// returnedPrefetchNeverFails returns messages in each way that does not mean a failure. One failure would dead-letter them.
 func returnedPrefetchNeverFails(c *cell) {
 	producer, consumer, transacted := c.producer(), c.consumer(), c.consumer()
 	transacted.Session.Controller()

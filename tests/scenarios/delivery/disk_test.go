@@ -114,26 +114,3 @@ func TestStopRefusesMessagesThatWaitForTheDisk(t *testing.T) {
 		})
 	}
 }
-
-// QUEUE 3.15.
-func TestMessagesWithoutTheDurableFlagPassAtAFullDisk(t *testing.T) {
-	for _, to := range []string{"q", "t"} {
-		Simulated(t, to, func(t *Simulation) {
-			r := Standalone(t, StoreSection(t), QueueSection("q"), TopicSection("t"), Section("subscription", Attributes{"name": "t::s"}))
-			Start(r)
-			blocked, other := r.Connect(t).Sender(Named, to), r.Connect(t).Sender(Named, to)
-			free := fillDisk(t, r)
-			for range 40 {
-				sendSteadily(blocked, []string{"durable"})
-				other.Buffer(Text("first"))
-				other.Buffer(Text("second")).ExpectOutcome(amqp.CodeAccepted)
-			}
-			own := blocked.Buffer(Text("last"))
-			if blocked.Within(time.Second, own.Answered) {
-				t.Fatal("a message has passed an earlier one of its own link")
-			}
-			free()
-			own.ExpectOutcome(amqp.CodeAccepted)
-		})
-	}
-}

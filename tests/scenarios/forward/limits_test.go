@@ -164,7 +164,7 @@ func TestBacklogInMemoryDoesNotPassADiskQuota(t *testing.T) {
 	Simulated(t, "tenant", func(t *Simulation) {
 		s, a := startTenant(t, "maxDiskPerTenant")
 		a.MustCreate("queue", "acme/q", Attributes{})
-		a.MustCreate("queue", "acme/outbox", Attributes{})
+		a.MustCreate("queue", "acme/outbox", Attributes{"durable": false})
 		s.Sender(Named, "outbox").Put(slices.Repeat([]*amqp.Message{Text(LargeBody(20_000))}, 200)...)
 		a.ChangeQueue("acme/outbox", "forwardTo", "acme/q")
 		time.Sleep(5 * time.Minute)

@@ -18,7 +18,7 @@ func expiredMessage() *amqp.Message {
 }
 
 // Every second message of the address x is discarded, for a minute (MG 18.15).
-func TestPartialLossIsCountedAndWarnsUnlessIntended(t *testing.T) {
+func TestPartialLossIsCounted(t *testing.T) {
 	t.Parallel()
 	queue := func(settings Attributes) string {
 		settings["name"] = "x"
@@ -35,23 +35,21 @@ func TestPartialLossIsCountedAndWarnsUnlessIntended(t *testing.T) {
 		s.Put(Text("m"), Text("m"))
 		Accept(r.Fetch("m"))
 	}
-	const leads, warns = `^x: The queue x has dropped 12 of its last 2\d messages: 12 `, "(?m)^warn +Address x: The queue x has dropped"
 	for name, c := range map[string]struct {
 		sections             string
 		discard              func(*Sender, *Receiver)
 		why, dropped, doctor string
 	}{
-		"expired":        {QueueSection("x"), expire, leads, "12 expired without an expiryAddress", warns},
-		"rejected":       {QueueSection("x"), settle(StateRejected), leads, "12 rejected without a deadLetterAddress", warns},
-		"delivery limit": {queue(Attributes{"maxDeliveryAttempts": 1}), settle(StateFailed), leads, "12 reached maxDeliveryAttempts", warns},
-		"queue's TTL":    {queue(Attributes{"maxTtl": 60000}), expire, leads, "12 expired", "no router lists"},
-		"dead-lettered":  {queue(Attributes{"deadLetterAddress": "dead"}) + QueueSection("dead"), settle(StateRejected), "not blocked", "", "no router lists"},
+		"expired":        {QueueSection("x"), expire, "", "12 expired without an expiryAddress", "no router lists"},
+		"rejected":       {queue(Attributes{"deadLetterAddress": "none"}), settle(StateRejected), "", "12 rejected without a dead-letter queue", "no router lists"},
+		"delivery limit": {queue(Attributes{"deadLetterAddress": "none", "maxDeliveryAttempts": 1}), settle(StateFailed), "", "12 reached maxDeliveryAttempts", "no router lists"},
+		"dead-lettered":  {QueueSection("x"), settle(StateRejected), "not blocked", "", "no router lists"},
 		"ring":           {queue(Attributes{"maxCount": 1, "limitPolicy": "ring"}), overflow, "", "12 displaced by newer ones", "no router lists"},
 		"drop topic": {Section("topic", Attributes{"name": "x", "maxCount": 1, "slowSubscriberPolicy": "drop"}), overflow,
 			"", "12 not enqueued", "no router lists"},
 		"presettled": {queue(Attributes{"maxSize": 4000}), func(s *Sender, _ *Receiver) { s.Send(Text(LargeBody(6000)), Presettled) },
 			"^x: .* no space .* this has happened 12 times", "", "^FAIL .* dropped: .*12 times"},
-		"undeliverable": {queue(Attributes{"deadLetterAddress": "dead"}) + Section("topic", Attributes{"name": "dead"}), settle(StateRejected),
+		"undeliverable": {queue(Attributes{"expiryAddress": "dead"}) + Section("topic", Attributes{"name": "dead"}), expire,
 			"", "12 not taken by the dead-letter", "(?m)^warn .* a message is lost"},
 	} {
 		Simulated(t, name, func(t *Simulation) {
@@ -64,17 +62,12 @@ func TestPartialLossIsCountedAndWarnsUnlessIntended(t *testing.T) {
 				time.Sleep(time.Second)
 				settle(amqp.StateAccepted)(sender, consumer)
 			}
-			time.Sleep(15 * time.Second) // the warning has the figures of the intervals that have ended
 			if c.dropped == "" {
 				t.ExpectReport(r, "x", c.why, "Dropped")
 			} else {
 				t.ExpectReport(r, "x", c.why+"(?s:.*)Dropped: "+c.dropped, "Not known")
 			}
 			t.ExpectReport(r, "doctor", c.doctor, "FAIL +Address x")
-			if c.doctor == warns {
-				time.Sleep(6 * time.Minute)
-				t.ExpectReport(r, "doctor", "no router lists", "has dropped")
-			}
 		})
 	}
 }
@@ -145,28 +138,19 @@ func TestVerdictIsTheSameWithAndWithoutReaders(t *testing.T) {
 // A queue has dropped a sixth of its messages, and now has no consumer (MG 18.15).
 func TestDropsDoNotDisplaceAMissingConsumer(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		pause         time.Duration
-		want, without string
-	}{
-		"one burst": {0, "Dropped: 6 rejected", "has dropped"},
-		"lasting":   {10 * time.Second, "has dropped 6", "Not known"},
-	} {
-		Simulated(t, name, func(t *Simulation) {
-			r := Standalone(t, QueueSection("x"))
-			Start(r)
-			consumer, sender := r.Connect(t).Receiver("x"), r.Connect(t).Sender(Named, "x")
-			for range 6 {
-				sendAndSettle(sender, consumer, 1, StateRejected)
-				sendAndSettle(sender, consumer, 5, amqp.StateAccepted)
-				time.Sleep(c.pause)
-			}
-			consumer.Detach()
-			sender.Put(Numbered(50)...)
-			time.Sleep(2 * time.Minute)
-			t.ExpectReport(r, "x", "^x: .*no consumer(?s:.*)"+c.want, c.without)
-		})
-	}
+	Simulate(t, 0, func(t *Simulation) {
+		r := Standalone(t, Section("queue", Attributes{"name": "x", "deadLetterAddress": "none"}))
+		Start(r)
+		consumer, sender := r.Connect(t).Receiver("x"), r.Connect(t).Sender(Named, "x")
+		for range 6 {
+			sendAndSettle(sender, consumer, 1, StateRejected)
+			sendAndSettle(sender, consumer, 5, amqp.StateAccepted)
+		}
+		consumer.Detach()
+		sender.Put(Numbered(50)...)
+		time.Sleep(2 * time.Minute)
+		t.ExpectReport(r, "x", "^x: .*no consumer(?s:.*)Dropped: 6 rejected", "Not known")
+	})
 }
 
 // The full subscription own may miss messages, but the subscription all refuses the publish and the commit.
@@ -191,7 +175,7 @@ func TestARefusedPublishIsNotMissed(t *testing.T) {
 }
 
 // The consumer takes half of the messages, and the others expire while it has no credit (MG 18.15).
-func TestWhyLeadsWithTheDropsOfASlowConsumer(t *testing.T) {
+func TestWhyCountsTheDropsOfASlowConsumer(t *testing.T) {
 	t.Parallel()
 	Simulate(t, 0, func(t *Simulation) {
 		_, access := StartHostAndAccess(t, nil)
@@ -203,6 +187,6 @@ func TestWhyLeadsWithTheDropsOfASlowConsumer(t *testing.T) {
 			Accept(consumer.Fetch("m"))
 			time.Sleep(3 * time.Second)
 		}
-		t.ExpectReport(access, "q", "^q: .*has dropped", "Not known")
+		t.ExpectReport(access, "q", `^q: Consumer .* no credit(?s:.*)Dropped: \d+ expired`, "Not known")
 	})
 }

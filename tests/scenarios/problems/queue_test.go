@@ -161,11 +161,12 @@ func TestWhyNamesWhatDecidesTheFateOfMessages(t *testing.T) {
 			publishTen(other)
 			culprit.Receiver("x", DurableSubscriber("sub"), WithSelector("a = 1"))
 		}, "sub of client culprit was deleted with 10 messages", "info .* another selector"},
-		"changed selector after another loss": {Section("topic", Attributes{"name": "x", "deadLetterAddress": "tiny"}) +
+		"changed selector after another loss": {Section("topic", Attributes{"name": "x", "expiryAddress": "tiny"}) +
 			Section("queue", Attributes{"name": "tiny", "maxSize": 4000}), func(culprit, other *Session) {
-			l, large := culprit.Receiver("x", DurableSubscriber("sub")), LargeBody(12000)
-			other.Sender(Named, "x").Put(Text(large), Text("m"))
-			l.Fetch(large).Settle(StateRejected)
+			l, large := culprit.Receiver("x", DurableSubscriber("sub")), expiredMessage()
+			large.Body = LargeBody(12000)
+			other.Sender(Named, "x").Put(large, Text("m"))
+			time.Sleep(time.Second)
 			l.Suspend()
 			culprit.Receiver("x", DurableSubscriber("sub"), WithSelector("a = 1"))
 		}, "was deleted with 1 message", "(?s)warn .* a message is lost.*info .* another selector"},

@@ -167,8 +167,8 @@ func TestTransientMessagesDoNotWaitForTheDisk(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		t.DiskLatency = 100 * time.Millisecond
-		host, _ := StartHostAndAccess(t, nil)
-		producer, consumer := host.Connect(t).Sender(Named, "q"), host.Connect(t).Receiver("q")
+		host, _ := StartHostAndAccess(t, nil, Section("queue", Attributes{"name": "scratch", "durable": false}))
+		producer, consumer := host.Connect(t).Sender(Named, "scratch"), host.Connect(t).Receiver("scratch")
 		began := time.Now()
 		for _, body := range Numbers(0, 10) {
 			producer.Put(Text(body))

@@ -106,7 +106,8 @@ func TestDeadLettersDoNotMultiply(t *testing.T) {
 		manager := r.Agent(t)
 		manager.Await("queue", "events.#::first", Attributes{"msgTotalEnqueues": 2, "msgDepth": 1})
 		r.Connect(t).Receiver("events.#::first").Fetch("stale").Settle(StateRejected)
-		manager.Await("queue", "events.#::first", Attributes{"msgDepth": 0, "undeliverable": 1})
+		manager.Await("queue", "events.#::first", Attributes{"msgDepth": 1, "deadLettersWaiting": 1})
+		time.Sleep(time.Minute)
 		manager.Await("queue", "events.#::second", Attributes{"msgTotalEnqueues": 2})
 	})
 }
