@@ -296,6 +296,9 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 	for _, a := range old.kind.Unlisted {
 		delete(changes, a.Name) // only the router sets them
 	}
+	if dir := old.config.DefaultStore; dir != "" && changes["dataDir"] == dir {
+		delete(changes, "dataDir") // a client may send back what it has read
+	}
 	if err := config.CheckUpdate(old.config, changes); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}

@@ -76,6 +76,7 @@ func TestFirstDurableQueueLeavesThoseInMemoryRunning(t *testing.T) {
 	first := must(receiver.Receive(ctx, nil))(t)
 	r.mustManage("create --type queue --name q")
 	r.awaitLog("its queues are kept in a new store, " + storesIn(t, r.opts.StateDir)[0])
+	r.mustManage("update --type broker --name broker maxQueues=9 dataDir=" + r.DefaultStore("broker"))
 	r.enqueue("q", 1)
 	r.enqueue("m", 1)
 	for m, n := first, 1; ; n++ {

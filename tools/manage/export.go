@@ -113,7 +113,7 @@ func fileOf(head client.Map, items []any, unsaved bool) (file *configtext.File, 
 	file = &configtext.File{ExpandsEnv: field(head, "expandEnv") == true}
 	title := "The running configuration of router %s."
 	if unsaved && len(items) == 0 {
-		title = "Router %s has nothing that its configuration file and its stores lack."
+		title = "Router %s has no changes that its configuration file and its stores lack."
 	} else if unsaved {
 		title = "The changes at router %s that are not in its configuration file."
 	}

@@ -38,6 +38,9 @@ func (s *Simulation) start(r *Router) Process {
 	s.Helper()
 	p := &SimProcess{sim: s, Router: r, host: s.Network.Host(r.ID), number: 1, Ended: make(chan struct{})}
 	p.Data = filepath.Join(s.Scratch, r.ID)
+	if other, _ := s.latest.Swap(r.ID, p); other != nil && !other.(*SimProcess).hasEnded() { // two routers with one id have their own disks
+		p.Data += "-twin"
+	}
 	if last, ok := r.Process.(*SimProcess); ok {
 		p.number = last.number + 1
 		p.Data = last.Data
@@ -77,6 +80,15 @@ func (s *Simulation) start(r *Router) Process {
 		s.FailNow()
 	}
 	return p
+}
+
+func (p *SimProcess) hasEnded() bool {
+	select {
+	case <-p.Ended:
+		return true
+	default:
+		return false
+	}
 }
 
 // dataDirSetting also matches the names b1 to b9, which brokers have that share a router. Each gets a subdirectory.

@@ -30,6 +30,11 @@ func Section(kind string, values client.Attributes) string {
 // QueueSection returns the section of a queue with default settings.
 func QueueSection(name string) string { return Section("queue", client.Attributes{"name": name}) }
 
+// MemoryQueueSection returns the section of a queue that is not durable.
+func MemoryQueueSection(name string) string {
+	return Section("queue", client.Attributes{"name": name, "durable": false})
+}
+
 // StoreSection returns the section of a broker that stores its queues on disk.
 func StoreSection(t testing.TB) string {
 	return Section("broker", client.Attributes{"name": "broker", "dataDir": t.TempDir()})

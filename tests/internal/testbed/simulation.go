@@ -28,6 +28,7 @@ type Simulation struct {
 	Scratch  string // holds the data directories
 	logs     string // holds a log for each run of a router; kept after a failure
 	servers  sync.WaitGroup
+	latest   sync.Map // the newest *SimProcess of each router id
 
 	DiskLatency time.Duration // of each commit; set it before the first router starts
 }

@@ -205,7 +205,7 @@ func TestInMemoryBrokerExpiresAfterADay(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		hub := Interior(t, "H")
-		volatile := Edge(t, "E", QueueSection("scratch")).Join(hub)
+		volatile := Edge(t, "E", MemoryQueueSection("scratch")).Join(hub)
 		stored := Edge(t, "F", StoreSection(t), QueueSection("orders")).Join(hub)
 		Start(hub, volatile, stored)
 		hub.AwaitOnline(volatile, stored)

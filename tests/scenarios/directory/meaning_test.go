@@ -52,13 +52,15 @@ func TestCreateRefusesASecondMeaning(t *testing.T) {
 			attached := n.site.Connect(t).Sender(Named, "orders")
 			attached.AwaitCredit()
 			manager := n.spoke.Agent(t)
-			_, err := manager.Create(c.entityType, "orders", nil)
-			t.ExpectError(err, c.refusal)
+			for _, values := range []Attributes{nil, {"durable": false}} {
+				_, err := manager.Create(c.entityType, "orders", values)
+				t.ExpectError(err, c.refusal)
+			}
 			n.spoke.Publish("orders", "first")
 			n.home.ExpectQueued("orders", "first")
 			n.home.ExpectQueued("orders")
 
-			manager.MustCreate(c.entityType, "orders", Attributes{"force": true})
+			manager.MustCreate(c.entityType, "orders", Attributes{"force": true, "durable": false})
 			n.site.Agent(t).Await("nameConflict", "orders", Attributes{"conflict": conflict, "broker": "A:broker", "otherBroker": "B:broker"})
 			if conflict == "kind" {
 				s := n.site.Connect(t)

@@ -106,11 +106,12 @@ func TestSourceThatFillsAQuotaDrains(t *testing.T) {
 		} {
 			Simulated(t, fmt.Sprint(setting, c), func(t *Simulation) {
 				s, a := startTenant(t, setting)
-				for _, e := range [][2]string{{"queue", "q"}, {"topic", "t"}, {"subscription", "t::a"}} {
-					a.MustCreate(e[0], "acme/"+e[1], Attributes{})
-				}
-				a.MustCreate("queue", "acme/outbox", Attributes{"forwardTo": c.before})
-				a.MustCreate("queue", "acme/relay", Attributes{"forwardTo": "acme/q"})
+				durable := setting == "maxDiskPerTenant" // the bodies of stored messages take no memory
+				a.MustCreate("queue", "acme/q", Attributes{"durable": durable})
+				a.MustCreate("topic", "acme/t", Attributes{"durable": durable})
+				a.MustCreate("subscription", "acme/t::a", Attributes{})
+				a.MustCreate("queue", "acme/outbox", Attributes{"forwardTo": c.before, "durable": durable})
+				a.MustCreate("queue", "acme/relay", Attributes{"forwardTo": "acme/q", "durable": durable})
 				var sent []string
 				for l := s.Sender(Named, "outbox"); ; {
 					body := fmt.Sprint(len(sent), LargeBody(20_000))

@@ -74,7 +74,7 @@ func TestToolsReportNameConflicts(t *testing.T) {
 	second := Interior(t, "B", Section("broker", Attributes{"name": "memory"})).Join(first)
 	Start(first, second)
 	awaitTool(second, "qdmanage query --type knownBroker", `"nameCount": 3`)
-	for _, entity := range []string{"queue --name orders", "topic --name news", "topicTemplate --name jobs prefix=jobs"} {
+	for _, entity := range []string{"queue --name orders durable=no", "topic --name news", "topicTemplate --name jobs prefix=jobs"} {
 		awaitTool(second, "qdmanage create --type "+entity, "already exists")
 		awaitTool(second, "qdmanage create --type "+entity+" force=true", `"identity"`)
 	}
@@ -161,7 +161,7 @@ func TestWhyNamesTheSubscriptionsOfOtherAddresses(t *testing.T) {
 func TestWhyNamesAShardInMemory(t *testing.T) {
 	t.Parallel()
 	first := Interior(t, "A", StoreSection(t), QueueSection("orders"))
-	second := Interior(t, "B", QueueSection("orders")).Join(first)
+	second := Interior(t, "B", MemoryQueueSection("orders")).Join(first)
 	Start(first, second)
 	awaitTool(first, "qdstat --why orders", `^orders: The queue orders is durable at router A, but its shard at router B is in memory`)
 }

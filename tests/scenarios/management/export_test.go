@@ -95,7 +95,7 @@ var requestsOfEveryType = strings.ReplaceAll(`[
 {"type": "queue", "name": "007", "broker": "broker", "maxCount": 100, "flowStopCount": 90, "redeliveryDelay": 10, "redeliveryDelayMultiplier": 1.5},
 {"type": "queue", "name": "plain", "broker": "broker"},
 {"type": "queue", "name": "hidden", "broker": "broker", "waypoint": false, "durable": false, "maxSize": 0, "lastValueKey": AWKWARD},
-{"type": "queue", "name": "volatile", "broker": "memory", "forwardTo": "plain"},
+{"type": "queue", "name": "volatile", "broker": "memory", "durable": false, "forwardTo": "plain"},
 {"type": "topic", "name": "prices", "broker": "broker", "slowSubscriberPolicy": "drop", "maxCount": 5},
 {"type": "subscription", "name": "audit", "topic": "prices", "broker": "broker", "selector": "a = 'x #y'"},
 {"type": "queueTemplate", "prefix": "tmp", "broker": "broker", "maxQueues": 3},
@@ -109,7 +109,7 @@ func TestRouterStartedFromItsExportHasTheSameEntities(t *testing.T) {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
 			store := filepath.Join(t.TempDir(), "store")
-			r := Standalone(t, Section("broker", Attributes{"dataDir": store}), QueueSection("filed"), QueueSection("dropped"),
+			r := Standalone(t, Section("broker", Attributes{"dataDir": store}), QueueSection("filed"), MemoryQueueSection("dropped"),
 				Section("address", Attributes{"prefix": "filed.too"}), Section("policy", Attributes{"maxConnections": 99}),
 				Section("console", Attributes{"proxy": "p", "home": "h"}))
 			Start(r)
@@ -177,63 +177,48 @@ func TestExportOfClusterMembers(t *testing.T) {
 	ExpectOnce(t, text, "lacks what requests have changed at the broker", "name: filed")
 }
 
-func TestUnsavedChangesAreANoteUntilTheFileHasThem(t *testing.T) {
+func TestUnsavedChangesAreListedUntilTheFileHasThem(t *testing.T) {
 	t.Parallel()
 	r := Standalone(t, QueueSection("filed"))
 	tenants := r.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"})
 	Start(r)
-	mustManage(r, `[{"type": "address", "prefix": "news"}, {"type": "queue", "name": "acme/q"}, {"type": "queueTemplate", "prefix": "tmp"},
+	mustManage(r, `[{"type": "address", "prefix": "news"}, {"type": "queue", "name": "acme/q", "durable": false}, {"type": "queueTemplate", "prefix": "tmp"},
 		{"type": "linkRoute", "prefix": "lr", "direction": "in", "containerId": "c"}]`, "create", "--stdin")
-	report, _, err := runAt(r, "", "qdstat", "--doctor")
-	if err != nil {
-		t.Errorf("--doctor fails: %v\n%s", err, report)
-	}
-	ExpectOnce(t, report, "address prefix news (created)", "and 1 more", "qdmanage export --unsaved")
-
 	if out, notes, err := runAt(&Router{T: t, Clients: tenants}, "", "qdmanage", "export"); err == nil || out != "" || notes == "" {
 		t.Errorf("a refused export: %v, output %q, errors %q", err, out, notes)
 	}
+	unsaved := mustManage(r, "", "export", "--unsaved")
+	ExpectOnce(t, unsaved, "prefix: news", "name: acme/q", "prefix: tmp", "prefix: lr")
 
-	r.AddSection(mustManage(r, "", "export", "--unsaved"))
+	r.AddSection(unsaved)
 	rig.Eventually(t, Patience, func() bool {
-		report, _, _ = runAt(r, "", "qdstat", "--doctor")
-		return !strings.Contains(report, "would undo")
-	}, func() string { return report })
+		unsaved, _, _ = runAt(r, "", "qdmanage", "export", "--unsaved")
+		return strings.Contains(unsaved, "has no changes")
+	}, func() string { return unsaved })
 }
 
-func TestDoctorNamesTheConnectorThatABridgeHasOutlived(t *testing.T) {
+// MG 4.16
+func TestBridgeKeepsItsConnectorThroughARestart(t *testing.T) {
 	t.Parallel()
 	first, second := NewRouter(t, "host1", "standalone", []string{StoreSection(t)}), NewRouter(t, "host2", "standalone", []string{StoreSection(t)})
 	Start(first, second)
 	mustManage(first, `[{"type": "replicationSource", "name": "events"}, {"type": "queue", "name": "q", "generateQueueEvents": 2}]`, "create", "--stdin")
 	mustManage(second, "", "create", "--type", "connector", "name=to-first", "role=route-container", fmt.Sprint("port=", first.Clients))
-	_, notes, err := runAt(second, "", "qdmanage", "create", "--type", "replicationBridge", "name=bridge", "source=events", "connector=to-first")
-	if err != nil || !strings.Contains(notes, "needs the connector 'to-first', which a restart of router host2 loses") {
-		t.Errorf("creating the bridge: %v, %q", err, notes)
-	}
+	mustManage(second, "", "create", "--type", "replicationBridge", "name=bridge", "source=events", "connector=to-first")
 	first.Publish("q", "a")
 	second.AwaitReplica("q", 1)
 	if text := mustManage(second, "", "export"); strings.Contains(text, "queue {") || strings.Contains(text, "linkRoute {") {
 		t.Errorf("the export has a replica or a bridge's link route:\n%s", text)
 	}
-	unsaved := mustManage(second, "", "export", "--unsaved")
-
 	second.Process.Terminate(t)
 	Start(second)
-	report, _, _ := runAt(second, "", "qdstat", "--doctor")
-	ExpectOnce(t, report, "The bridge bridge of router host2 needs the connector to-first, which does not exist")
-
-	second.AddSection(unsaved)
 	first.Publish("q", "b")
 	second.AwaitReplica("q", 2)
-	if report, _, _ = runAt(second, "", "qdstat", "--doctor"); strings.Contains(report, "to-first") {
-		t.Errorf("with the connector in the file:\n%s", report)
-	}
 }
 
 func TestExportLeavesSharedSectionsToTheSharedFile(t *testing.T) {
 	t.Parallel()
-	r := Standalone(t, StoreSection(t)).Serve(1, "address { prefix: fromShared }", "queue { name: edited; routers: R }", "queue { name: untouched; routers: R }")
+	r := Standalone(t, StoreSection(t)).Serve(1, "address { prefix: fromShared }", "queue { name: edited; routers: R; durable: no }", "queue { name: untouched; routers: R }")
 	Start(r)
 	mustManage(r, "", "update", "--type", "queue", "--name", "edited", "maxCount=5")
 	_, text := checkedExport(r, "conf")

@@ -131,22 +131,6 @@ func TestCreateGoesToTheRightBroker(t *testing.T) {
 	})
 }
 
-func TestDurableWithoutAStoreWarns(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t)
-		Start(r)
-		for entityType, values := range map[string]Attributes{"queue": {}, "topic": {}, "queueTemplate": {"prefix": "jobs"}} {
-			values["durable"] = true
-			reply, err := r.Agent(t).Create(entityType, entityType, values)
-			if warning, _ := reply.Get("warning"); err != nil || !Matches(warning, Containing("it is not durable: its broker has no dataDir")) {
-				t.Errorf("CREATE of a durable %s: error %v, warning %v", entityType, err, warning)
-			}
-		}
-		r.Agent(t).MustCreate("queue", "plain", nil)
-	})
-}
-
 // MG 9.1: a request never reaches a queue other than the one that its sender means.
 func TestRequestsAreNotForwardedByGuess(t *testing.T) {
 	t.Parallel()
@@ -361,7 +345,7 @@ func TestNewLeaderAnswersWhileItAppliesItsFile(t *testing.T) {
 func TestToolsListTheNetworksQueues(t *testing.T) {
 	t.Parallel()
 	c := NewCluster(t, []string{QueueSection("orders"), TopicSection("news")})
-	site := Edge(t, "E", QueueSection("local")).Join(c.Members...)
+	site := Edge(t, "E", MemoryQueueSection("local")).Join(c.Members...)
 	Start(append(c.Members, site)...)
 	leader := c.AwaitLeader()
 	follower := c.Follower(leader)

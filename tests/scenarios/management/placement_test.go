@@ -34,9 +34,9 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		{name: "b", refusal: "force=true"},
 		{name: "tasks.1", at: "B"},
 		{name: "scratch", refusal: "already exists"},
-		{name: "dead letters in memory", values: Attributes{"deadLetterAddress": "scratch"}, at: "X", warns: true},
-		{name: "scratch.dead", at: "X", warns: true},
-		{name: "drafts.dead", at: "X", warns: true},
+		{name: "dead letters in memory", values: Attributes{"deadLetterAddress": "scratch"}, at: "X"},
+		{name: "scratch.dead", at: "X"},
+		{name: "drafts.dead", at: "X"},
 		{name: "apart from its dead letters", values: Attributes{"durable": false, "deadLetterAddress": "b"}, refusal: "would never reach it"},
 		{name: "template apart", entityType: "queueTemplate", values: Attributes{"prefix": "jobs", "expiryAddress": "b"}, refusal: "would never reach it"},
 		{name: "targets apart", values: Attributes{"deadLetterAddress": "a", "expiryAddress": "b"}, refusal: "would be lost"},
@@ -48,11 +48,11 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		{name: "beside a site", site: true, at: "A"},
 		{name: "only a site is online", site: true, stopped: 2, refusal: "status 503"},
 		{name: "in memory", values: Attributes{"durable": "no"}, at: "X"},
-		{name: "not routed", values: Attributes{"waypoint": false}, at: "X", warns: true},
-		{name: "named router", directed: true, at: "X", warns: true},
-		{name: "no right to forward", local: true, at: "X", warns: true},
-		{name: "configured broker", sections: []string{Section("broker", nil)}, at: "X", warns: true},
-		{name: "template", entityType: "queueTemplate", values: Attributes{"prefix": "jobs"}, at: "X", warns: true},
+		{name: "not routed", values: Attributes{"waypoint": false}, at: "X"},
+		{name: "named router", directed: true, at: "X"},
+		{name: "no right to forward", local: true, at: "X"},
+		{name: "configured broker", sections: []string{Section("broker", nil)}, at: "X"},
+		{name: "template", entityType: "queueTemplate", values: Attributes{"prefix": "jobs"}, at: "X"},
 	} {
 		Simulated(t, c.name, func(t *Simulation) {
 			x := Interior(t, "X", append(c.sections, Section("policy", Attributes{"enableVhostPolicy": true}), RouterVhost("$default", AnyAddress))...)
@@ -99,7 +99,9 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 				t.Fatalf("error %v, reply %v; want a warning: %v", err, reply, c.warns)
 			}
 			rows := map[string]*Router{"A": a, "B": b, "X": x}[c.at].Query(t, entityType, "name", "durable")
-			if !slices.ContainsFunc(rows, func(r Attributes) bool { return r["name"] == c.name && (r["durable"] == true) == (c.at != "X") }) {
+			if !slices.ContainsFunc(rows, func(r Attributes) bool {
+				return r["name"] == c.name && (r["durable"] != false) == (c.values["durable"] == nil)
+			}) {
 				t.Errorf("router %s has %v, want the new %s", c.at, rows, entityType)
 			}
 		})

@@ -286,7 +286,7 @@ func TestDurationOfSIGTERM(t *testing.T) {
 		least, most   time.Duration
 	}{
 		{"no queues", "", true, 0, 1100 * time.Millisecond},
-		{"idle clients", QueueSection("q"), false, 0, 600 * time.Millisecond},
+		{"idle clients", MemoryQueueSection("q"), false, 0, 600 * time.Millisecond},
 		{"a consumer that never settles", QueueSection("q"), true, 3 * time.Second, 6 * time.Second},
 	} {
 		Simulated(t, tt.name, func(t *Simulation) {

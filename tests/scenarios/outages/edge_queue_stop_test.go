@@ -133,7 +133,7 @@ func TestClosedSenderKeepsAnEdgeRouterForALimitedTime(t *testing.T) {
 		Simulated(t, fmt.Sprint("a quota of ", quota), func(t *Simulation) {
 			hub := Interior(t, "hub")
 			site := Edge(t, "site", Section("broker", Attributes{"name": "broker", "maxMemoryPerUser": quota}),
-				Section("queueTemplate", Attributes{"prefix": "q", "maxCount": 10})).Join(hub)
+				Section("queueTemplate", Attributes{"prefix": "q", "maxCount": 10, "durable": false})).Join(hub)
 			Start(hub, site)
 			hub.AwaitOnline(site)
 			s, p := hub.Connect(t), hub.Process.(*SimProcess)

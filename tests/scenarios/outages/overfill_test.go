@@ -44,7 +44,7 @@ func TestOverfillResumesWhenAnotherQueueFreesTheQuota(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		host := Interior(t, "H", Section("broker", Attributes{"name": "broker", "maxMemoryPerUser": 2_000_000}),
-			Section("queueTemplate", Attributes{"prefix": "q", "maxCount": 10}))
+			Section("queueTemplate", Attributes{"prefix": "q", "maxCount": 10, "durable": false}))
 		access := Interior(t, "X").Join(host)
 		Start(host, access)
 		access.AwaitOnline(host)
