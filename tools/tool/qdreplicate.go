@@ -1,6 +1,7 @@
 package tool
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ func Qdreplicate(version string) *cli.Command {
 	force := flags.BoolP("force", "f", false, "promote immediately, without a handover from the other site, even if replicas are incomplete or stale")
 	wait := cli.Seconds(30)
 	flags.Var(&wait, "wait", "fail when --promote or --resume makes no progress for `SECS` seconds (default 30)")
+	connection.TargetFlags(flags)
 	options := connection.Flags()
 	return &cli.Command{
 		Name:      "qdreplicate [router-addr]",
@@ -221,8 +223,12 @@ func (s *replicaSite) resume(ctx context.Context, name string) error {
 		return "", nil
 	})
 	if stuck != "" {
+		force := safetext.NewCommand("qdreplicate").Option("--promote", name).Words("--force")
+		if router := cmp.Or(s.connection.Router, s.connection.EdgeRouter); router != "" {
+			force = force.At(router, s.connection.Router == "")
+		}
 		err = fmt.Errorf("no progress for %v (%s). The bridge keeps trying. If the other site is lost, run %s", s.stallTimeout, stuck,
-			report.Connected(safetext.NewCommand("qdreplicate").Option("--promote", name).Words("--force"), s.connection.Bus(), s.connection.Login()))
+			report.Connected(force, s.connection.Bus(), s.connection.Login()))
 	}
 	if err != nil {
 		return fmt.Errorf("%s is not resynced: %w", name, err)
