@@ -12,7 +12,7 @@ var queueTypes = []EntityType{
 		New:         true,
 		Section:     true,
 		Operations:  []string{"CREATE", "UPDATE", "DELETE", "PURGE", "MOVE", "REPLAY", "BROWSE", "RESUME-FLOW", "PROMOTE", "GET-ROUTERS"},
-		Description: "a message queue. Messages sent to the address with the queue's name are stored until a consumer receives them. CREATE refuses a name that is a topic at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true",
+		Description: "a message queue. Messages sent to the address with the queue's name are stored until a consumer receives them. CREATE refuses a name that is a topic at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true. UPDATE refuses settings that would drop messages, unless it has the argument ifEmpty=no",
 		Attributes: slices.Concat([]Attribute{
 			{Name: "broker", Type: String, Wire: "string", Create: true, Head: "broker",
 				Description: "name of the broker that hosts the queue. Required if the router has several brokers"},
@@ -92,7 +92,7 @@ var queueTypes = []EntityType{
 		}, diagnosisAttributes),
 		Arguments: map[string][]Attribute{
 			"DELETE": {
-				{Name: "ifEmpty", Type: Boolean, Description: "delete the queue only if it is empty"},
+				consentArgument("delete the queue with its messages"),
 				{Name: "ifUnused", Type: Boolean, Description: "delete the queue only if it has no consumers"},
 				{Name: "drain", Type: Boolean, Description: "delete the queue once it is empty. Until then consumers continue to receive, and new messages for its address are routed elsewhere or wait. Waypoint queues only"},
 			},
@@ -102,10 +102,12 @@ var queueTypes = []EntityType{
 			"MOVE": append([]Attribute{
 				{Name: "to", Type: String, Required: true, Description: "name of the destination queue, on the same broker"},
 				{Name: "count", Type: Integer, Description: "number of messages to move, oldest first. Defaults to all"},
+				consentArgument("let a ring or last-value queue drop messages to take the moved ones"),
 			}, selectionArguments...),
 			"REPLAY": append([]Attribute{
 				{Name: "origin", Type: String, Description: "replay only the dead letters from the queue with this name. Defaults to all queues"},
 				{Name: "count", Type: Integer, Description: "number of dead letters to replay, oldest first. Defaults to all"},
+				consentArgument("let a ring or last-value queue drop messages to take the dead letters"),
 			}, selectionArguments...),
 			"BROWSE": append([]Attribute{
 				{Name: "count", Type: Integer, Description: "number of messages to return, 1 to 1000. Defaults to 10"},
@@ -115,6 +117,11 @@ var queueTypes = []EntityType{
 			"GET-ROUTERS": nil,
 		},
 	},
+}
+
+// consentArgument returns the argument by which a request consents to a loss of messages.
+func consentArgument(effect string) Attribute {
+	return Attribute{Name: "ifEmpty", Type: Boolean, Description: "with no, " + effect + ". By default, a request that would drop messages is refused"}
 }
 
 // diagnosisAttributes are those of a queue, topic or subscription that qdstat --why shows.

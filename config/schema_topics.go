@@ -20,7 +20,7 @@ var topicTypes = []EntityType{
 		New:         true,
 		Section:     true,
 		Operations:  []string{"CREATE", "UPDATE", "DELETE", "PROMOTE"},
-		Description: "a publish-subscribe address. Each subscription is a queue that gets a copy of every matching message, and has the topic's queue settings. CREATE refuses a name that is a queue at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true",
+		Description: "a publish-subscribe address. Each subscription is a queue that gets a copy of every matching message, and has the topic's queue settings. CREATE refuses a name that is a queue at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true. UPDATE refuses settings that would drop messages, unless it has the argument ifEmpty=no",
 		Attributes: slices.Concat([]Attribute{
 			{Name: "broker", Type: String, Wire: "string", Create: true, Head: "broker",
 				Description: "name of the broker that hosts the topic. Required if the router has several brokers"},
@@ -44,7 +44,7 @@ var topicTypes = []EntityType{
 		}, diagnosisAttributes),
 		Arguments: map[string][]Attribute{
 			"DELETE": {
-				{Name: "ifEmpty", Type: Boolean, Description: "delete the topic only if its subscriptions have no messages"},
+				consentArgument("delete the topic with the messages of its subscriptions"),
 				{Name: "ifUnused", Type: Boolean, Description: "delete the topic only if it has no subscriptions"},
 			},
 			"PROMOTE": promoteArguments,
@@ -78,10 +78,10 @@ var topicTypes = []EntityType{
 		New:         true,
 		Section:     true,
 		Operations:  []string{"CREATE", "UPDATE", "DELETE"},
-		Description: "a subscription to a topic. Its messages are in the queue of the same name. A section or CREATE declares a durable one, which is then named TOPIC::NAME, and clients receive from that address. DELETE discards the messages and detaches the consumers",
+		Description: "a subscription to a topic. Its messages are in the queue of the same name. A section or CREATE declares a durable one, which is then named TOPIC::NAME, and clients receive from that address. DELETE detaches the consumers",
 		Arguments: map[string][]Attribute{
 			"DELETE": {
-				{Name: "ifEmpty", Type: Boolean, Description: "delete the subscription only if it has no messages"},
+				consentArgument("delete the subscription with its messages"),
 				{Name: "ifUnused", Type: Boolean, Description: "delete the subscription only if it has no consumers"},
 			},
 		},

@@ -1,15 +1,11 @@
 package management
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
-	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	brokerstore "qdrouter/broker/store"
 	"qdrouter/management/internal/sections"
@@ -132,55 +128,5 @@ func TestReloadBesideARetry(t *testing.T) {
 		if r, err := f.Reload(parseFile(t, base+sections)); err != nil || len(r.Failed) != 1 {
 			t.Fatalf("got %+v, %v", r, err)
 		}
-	}
-}
-
-// The record of an earlier release does not say which settings its sections had.
-func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
-	const topic = "topic {\n name: news\n waypoint: no\n subscriptionExpirySeconds: 60\n}\n"
-	for name, limits := range map[string]struct{ before, after []int }{
-		"the built-in default is replaced before the upgrade": {after: []int{7000}},
-		"another default is replaced before the upgrade":      {before: []int{5000}, after: []int{7000}},
-		"another default is replaced after the upgrade":       {before: []int{5000}, after: []int{5000, 7000}},
-	} {
-		f, _, base := newMixedFixture(t, topic)
-		startWith := func(limits []int) {
-			for _, limit := range limits {
-				if _, err := f.Reload(parseFile(t, strings.Replace(base, "}", fmt.Sprintf(" defaultQueueLimit: %d\n}", limit), 1)+topic)); err != nil {
-					t.Fatal(err)
-				}
-				f.followBrokers(func() { f.applyFile("b") })
-			}
-		}
-		startWith(limits.before)
-		b := f.server.Broker("b")
-		var record map[string]json.RawMessage
-		if err := json.Unmarshal([]byte(b.AppliedSections()), &record); err != nil {
-			t.Fatal(err)
-		}
-		delete(record, "settings")
-		earlier, _ := json.Marshal(record)
-		if err := b.SetAppliedSections(string(earlier)); err != nil {
-			t.Fatal(err)
-		}
-		f.want(t, statusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
-		startWith(limits.after)
-		if q, _ := b.Queue("news"); q.Definition.Topic.ExpirySeconds != 0 || q.Definition.MaxSize != 7000 {
-			t.Errorf("%s: the topic is %+v", name, q.Definition)
-		}
-	}
-}
-
-func TestRetryAfterAnUpgradeKeepsARaisedExpiry(t *testing.T) {
-	const topic = "topic {\n name: news\n waypoint: no\n subscriptionExpirySeconds: 60\n"
-	f, mixed, base := newMixedFixture(t, topic+"}\n")
-	f.want(t, statusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
-	if r, err := f.Reload(parseFile(t, base+topic+" ackTimeout: 1000\n}\n")); err != nil || len(r.Failed) != 1 {
-		t.Fatalf("got %+v, %v", r, err)
-	}
-	mixed.upgraded.Store(true)
-	f.RetrySections("b")
-	if q, _ := f.server.Broker("b").Queue("news"); q.Definition.Topic.ExpirySeconds != 0 || q.Definition.AckTimeout != 1000 {
-		t.Errorf("the topic is %+v", q.Definition)
 	}
 }

@@ -334,6 +334,10 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := takeForce(req, changes); err != nil {
 		return nil, err
 	}
+	mayDrop, err := takeConsent(changes)
+	if err != nil {
+		return nil, err
+	}
 	was := config.QueueEntity(&q.Definition, owner)
 	if err := config.CheckUpdate(was, changes); err != nil {
 		return nil, badRequest("%s", oneLine(err))
@@ -352,16 +356,30 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := cmp.Or(a.checkDiscardLoops(e), a.checkForwardLoop(req, e), a.checkTargetsAreHere(req, e), a.checkNewRoute(req, &q.Definition, e)); err != nil {
 		return nil, err
 	}
-	if err := a.changeQueue(b, q, e, owner, payerOf(req)); err != nil {
+	if err := a.updateOnRequest(req, b, q, e, mayDrop); err != nil {
 		return nil, err
 	}
 	reply, err := readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: q.identity()}}})
 	return a.warnOfAbsentTargets(e, reply), err
 }
 
-// changeQueue gives q the settings of e, except the lifetime policy, and adds or deletes its waypoint to match. owner is the
-// broker's section. After an error, the waypoint is as before.
-func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Entity, by payer) error {
+// updateOnRequest calls changeQueue for an UPDATE, which may consent to the loss of messages.
+func (a *Agent) updateOnRequest(req *Request, b *broker.Broker, q *queueRow, e *config.Entity, mayDrop bool) error {
+	update := b.UpdateFor
+	if mayDrop {
+		update = b.UpdateDropping
+	}
+	err := a.changeQueue(b, q, e, payerOf(req), update)
+	if _, isLoss := errors.AsType[*broker.LossError](err); isLoss {
+		return brokerRefusal(err)
+	}
+	return err
+}
+
+// changeQueue has update give q the settings of e, except the lifetime policy, and adds or deletes its waypoint to match. After an
+// error, which may be a *broker.LossError, the waypoint is as before.
+func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e *config.Entity, by payer, update func(string, queue.Definition) error) error {
+	owner := a.entity("broker/" + q.broker).config
 	d, err := config.QueueDefinition(e, owner)
 	if err != nil {
 		return badRequest("%s", oneLine(err))
@@ -377,8 +395,11 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 		}
 	}
 	d.Forward.User = by.user
-	if err := b.UpdateFor(by.space, *d); err != nil {
+	if err := update(by.space, *d); err != nil {
 		a.followBroker(q.broker, d.Name)
+		if _, isLoss := errors.AsType[*broker.LossError](err); isLoss {
+			return err
+		}
 		if refusal := quotaRefusal(err); refusal != nil {
 			return refusal
 		}
@@ -413,9 +434,9 @@ func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 		}
 		return nil, a.drainQueue(q)
 	}
-	if err := b.Delete(q.Definition.Name, args["ifEmpty"] == true, false); err != nil {
+	if err := b.Delete(q.Definition.Name, !consents(args), false); err != nil {
 		a.followBroker(q.broker, q.Definition.Name)
-		return nil, badRequest("%s", oneLine(err))
+		return nil, brokerRefusal(err)
 	}
 	a.deleteWaypoint(q.broker, q.Definition.Name)
 	a.forgetRemoval(q.identity())

@@ -65,20 +65,38 @@ func moveMessages(_ *Agent, r messageRequest) (any, error) {
 	if _, there := r.broker.QueueAt(to); !there {
 		return nil, badRequest("There is no queue '%s' to move to", to)
 	}
-	n, err := r.broker.MoveSelected(tenantSpace(r.Request), r.queue, to, r.selection, countArgument(r.args))
-	if err != nil {
-		return nil, stoppedAfter("moved", n, badRequest("%s", oneLine(err)))
+	var n, dropped int
+	var err error
+	if consents(r.args) {
+		n, dropped, err = r.broker.MoveDropping(tenantSpace(r.Request), r.queue, to, r.selection, countArgument(r.args))
+	} else {
+		n, err = r.broker.MoveSelected(tenantSpace(r.Request), r.queue, to, r.selection, countArgument(r.args))
 	}
-	return amqp.Map{{Key: "moved", Value: int64(n)}}, nil
+	if err != nil {
+		return nil, stoppedAfter("moved", n, brokerRefusal(err))
+	}
+	return withDropped(amqp.Map{{Key: "moved", Value: int64(n)}}, dropped), nil
+}
+
+// withDropped adds to a reply how many messages the request has dropped, if any.
+func withDropped(reply amqp.Map, dropped int) amqp.Map {
+	if dropped == 0 {
+		return reply
+	}
+	return append(reply, amqp.MapEntry{Key: "dropped", Value: int64(dropped)})
 }
 
 // replayDeadLetters answers REPLAY. It fails if every dead letter was skipped, so that a script does not take that for success.
 func replayDeadLetters(_ *Agent, r messageRequest) (any, error) {
 	origin, _ := r.args["origin"].(string)
 	done, err := r.broker.Replay(r.queue, broker.ReplayOptions{Most: countArgument(r.args), Origin: origin, Space: tenantSpace(r.Request), Only: r.selection,
+		MayDrop: consents(r.args),
 		Allowed: func(origin string) bool {
 			return !r.requester.Confined() || checkOwnAddress(r.Request, "queue", origin) == nil
 		}})
+	if done.NeedsConsent {
+		done.Reason += howToConsent
+	}
 	switch {
 	case err != nil:
 		return nil, stoppedAfter("replayed", done.Count, badRequest("%s", oneLine(err)))
@@ -87,7 +105,7 @@ func replayDeadLetters(_ *Agent, r messageRequest) (any, error) {
 	case done.Count == 0 && r.selection.Position != 0:
 		return nil, badRequest("The message at position %d does not come from the queue '%s'", r.selection.Position, origin)
 	}
-	return amqp.Map{{Key: "replayed", Value: int64(done.Count)}, {Key: "skipped", Value: int64(done.Skipped)}, {Key: "reason", Value: orNull(done.Reason)}}, nil
+	return withDropped(amqp.Map{{Key: "replayed", Value: int64(done.Count)}, {Key: "skipped", Value: int64(done.Skipped)}, {Key: "reason", Value: orNull(done.Reason)}}, done.Dropped), nil
 }
 
 // countArgument returns the count argument of an operation, or 0, meaning all messages, if it is absent.

@@ -9,7 +9,6 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/config"
-	"qdrouter/internal/base/safetext"
 	"qdrouter/management/internal/sections"
 )
 
@@ -49,7 +48,7 @@ func (a *Agent) checkQueueChanges(changes []change) error {
 		switch q := brokers[owner][name]; {
 		case q == nil:
 		case c.after == nil && sections.TypeOf(q.Definition) != c.kind.Name: // the section was skipped
-		case c.after == nil && q.Count > 0 && c.kind.Name == "queue": // it keeps its name while it drains
+		case c.after == nil && c.kind.Name == "queue" && b.CheckRetirement(broker.Retirement{Name: name}) != nil: // it keeps its name
 		case c.after == nil:
 			delete(brokers[owner], name)
 		case sections.TypeOf(q.Definition) != c.kind.Name:
@@ -146,7 +145,6 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 	for _, e := range opened {
 		a.addEntity(e)
 		a.restoreWaypoints(e.config.Str("name"), nil)
-		a.noteMissingSections(e.config.Str("name"))
 	}
 }
 
@@ -175,16 +173,25 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 		}
 		name := c.before.Str("name")
 		if kept := a.keptSection(name); kept != nil {
-			a.reportFailure(r, c, fmt.Errorf("it is kept for its %s '%s': to remove it, delete the %[1]s and reload", kept.Type.Name, kept.Str("name")))
+			r.Pending = append(r.Pending, c.describeKeptBroker(kept))
+			a.listUnapplied(c, c.describeKeptBroker(kept))
 		} else if a.hasDrainingQueues(name) {
 			a.drainingBrokers[name] = true
-			r.Pending = append(r.Pending, c.key+" is closed when its queues have drained")
+			r.Pending = append(r.Pending, c.describeDrainingBroker())
 		} else if err := a.removeEntity(e); err != nil {
 			a.reportFailure(r, c, err)
 		} else {
 			r.addDone(c)
 		}
 	}
+}
+
+func (c *change) describeKeptBroker(kept *config.Entity) string {
+	return fmt.Sprintf("%s: it is kept until its %s '%s' is deleted", c.key, kept.Type.Name, kept.Str("name"))
+}
+
+func (c *change) describeDrainingBroker() string {
+	return c.key + " is closed when its queues have drained"
 }
 
 // keptSection returns a queue, topic or subscription section of a broker that the current reload has failed to remove, or nil.
@@ -197,11 +204,19 @@ func (a *Agent) keptSection(broker string) *config.Entity {
 	return nil
 }
 
-// reloadQueues applies the changes to queues, sources and bridges. Removals come first, except that of a target which an edit replaces.
-func (a *Agent) reloadQueues(r *Reload, file *config.Config, changes []change) {
-	var removed, edited, failed []*config.Entity
-	var done []change
-	changeOf := map[*config.Entity]change{}
+// queueChanges are the changes of a reload to the queues, sources and bridges of this router's brokers.
+type queueChanges struct {
+	of       map[*config.Entity]change // by section
+	edited   []*config.Entity
+	order    []sections.Removal
+	removals map[*config.Entity]*removal
+}
+
+// sortQueueChanges prepares changes for a reload or its dry run, and lists in r those that a cluster's leader must apply.
+func (a *Agent) sortQueueChanges(r *Reload, file *config.Config, changes []change) queueChanges {
+	q := queueChanges{of: map[*config.Entity]change{}}
+	var removed []*config.Entity
+	var local []change
 	for _, c := range changes {
 		b := a.server.Broker(c.section().Str("broker"))
 		if b == nil { // a request has deleted the broker, and the file now drops the section
@@ -210,46 +225,78 @@ func (a *Agent) reloadQueues(r *Reload, file *config.Config, changes []change) {
 		if b.Where() != nil {
 			r.Pending = append(r.Pending, c.describeAtFollower())
 		}
-		changeOf[cmp.Or(c.after, c.before)] = c
+		q.of[c.section()] = c
 		if c.after != nil {
-			edited = append(edited, c.after)
+			q.edited = append(q.edited, c.after)
 		} else if b.Where() == nil {
-			removed = append(removed, c.before)
+			removed, local = append(removed, c.before), append(local, c)
 		}
 	}
-	removals := sections.PlanRemovals(sectionHost{a}, a.currentConfig, removed, edited)
-	remove := func(postponed bool) {
-		for _, removal := range removals {
-			if removal.Postponed != postponed {
-				continue
+	q.order, q.removals = sections.PlanRemovals(sectionHost{a}, a.currentConfig, removed, q.edited), a.groupRemovals(file, local)
+	return q
+}
+
+// eachRemoval calls f for the removals that precede the edits, or for the postponed ones. refusal is why the section, or a
+// subscription that would go with it, is still needed as a dead-letter or expiry address.
+func (q *queueChanges) eachRemoval(postponed bool, f func(rm *removal, refusal error)) {
+	refusals := map[*config.Entity]error{}
+	for _, planned := range q.order {
+		refusals[planned.Section] = planned.Refusal
+	}
+	for _, planned := range q.order {
+		if rm := q.removals[planned.Section]; rm != nil && planned.Postponed == postponed {
+			refusal := planned.Refusal
+			for _, c := range rm.subscriptions {
+				refusal = cmp.Or(refusal, refusals[c.before])
 			}
-			c, err := changeOf[removal.Section], removal.Refusal
-			if err == nil {
-				err = a.removeQueueSection(r, a.server.Broker(c.before.Str("broker")), c)
-			}
-			if err != nil {
-				a.reportFailure(r, c, err)
-			} else {
-				done = append(done, c)
-			}
+			f(rm, refusal)
 		}
 	}
-	remove(false)
-	plans, steps := a.planEdits(file, changes)
-	for e, result := range a.applyInOrder(edited, steps) {
-		switch c := changeOf[e]; {
+}
+
+// reloadQueues applies the changes to queues, sources and bridges. Removals come first, except that of a target which an edit replaces.
+func (a *Agent) reloadQueues(r *Reload, file *config.Config, changes []change) {
+	var failed, partial []*config.Entity
+	var done []change
+	q := a.sortQueueChanges(r, file, changes)
+	remove := func(rm *removal, refusal error) {
+		switch isListed := sections.IsListed(rm.kind.Name); {
+		case refusal != nil:
+			a.failRemoval(r, rm, refusal)
+		case isListed && a.remove(r, rm), !isListed && a.removeReplication(r, rm.change):
+			done = append(done, rm.parts()...)
+		}
+	}
+	q.eachRemoval(false, remove)
+	plans, steps := a.newReloadPlans(file), sectionSteps{}
+	for _, e := range q.edited {
+		if a.runningBroker(e.Str("broker")) != nil {
+			steps[e] = plans.of(e).Edit(e)
+		}
+	}
+	for e, result := range a.applyInOrder(q.edited, steps) {
+		switch c := q.of[e]; {
 		case result.err != nil:
 			a.reportFailure(r, c, result.err)
 			failed = append(failed, e)
-		case steps[e] != nil && a.server.Broker(e.Str("broker")).Where() == nil:
+		case steps[e] == nil || a.server.Broker(e.Str("broker")).Where() != nil:
+		case result.notApplied != "":
+			partial = append(partial, e)
+			a.reportApplied(r, c, result.notApplied)
+		default:
 			plans.of(e).WarnOfChange(steps[e], c.before)
 			done = append(done, c)
-			a.reportApplied(r, c, result.notApplied)
+			a.reportApplied(r, c, "")
 		}
 	}
-	sections.KeepForFailed(sectionHost{a}, removals, failed)
-	remove(true)
-	a.recordChanges(plans, done, failed)
+	sections.KeepForFailed(sectionHost{a}, q.order, failed)
+	q.eachRemoval(true, remove)
+	for _, c := range a.entities.unremoved {
+		if c.kind.isOfBroker() && a.runningBroker(c.before.Str("broker")) != nil {
+			plans.of(c.before).NoteKept(c.before)
+		}
+	}
+	a.recordChanges(plans, done, partial, failed)
 }
 
 // describeAtFollower says why a cluster's follower does not apply a change to the store.
@@ -258,10 +305,6 @@ func (c *change) describeAtFollower() string {
 		return fmt.Sprintf("%s %s is stored by the cluster's leader, once that router has this shared file", c.kind.Name, c.key)
 	}
 	return fmt.Sprintf("%s %s is stored by the cluster's leader, so reload that router too", c.kind.Name, c.key)
-}
-
-func describeDrain(queue string, messages int64) string {
-	return fmt.Sprintf("queue %s is draining, and is deleted once consumers have received its %d messages", queue, messages)
 }
 
 // reloadPlans has the plans of one reload.
@@ -288,26 +331,11 @@ func (p reloadPlans) of(e *config.Entity) *sections.Plan {
 	return p.byBroker[name]
 }
 
-// planEdits returns the steps for the sections that a reload applies to the brokers of this router, and stores their history.
-func (a *Agent) planEdits(file *config.Config, changes []change) (reloadPlans, sectionSteps) {
-	plans, steps := a.newReloadPlans(file), sectionSteps{}
-	for _, c := range changes {
-		switch {
-		case a.runningBroker(c.section().Str("broker")) == nil:
-		case c.after == nil:
-			plans.of(c.before).Forget(c.before)
-		default:
-			steps[c.after] = plans.of(c.after).Edit(c.before, c.after)
-		}
+// recordChanges stores which sections a reload has applied or removed, and which it could apply only in part or not at all.
+func (a *Agent) recordChanges(plans reloadPlans, done []change, partial, failed []*config.Entity) {
+	for _, e := range partial {
+		plans.of(e).NoteAppliedInPart(e)
 	}
-	for name, plan := range plans.byBroker {
-		a.storeRecord(name, plan.History())
-	}
-	return plans, steps
-}
-
-// recordChanges stores which sections a reload has applied or removed, and which it could not apply.
-func (a *Agent) recordChanges(plans reloadPlans, done []change, failed []*config.Entity) {
 	for _, c := range done {
 		if c.after == nil {
 			plans.of(c.before).NoteRemoved(c.before)
@@ -328,14 +356,12 @@ func (a *Agent) recordChanges(plans reloadPlans, done []change, failed []*config
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.
 func (a *Agent) reportApplied(r *Reload, c change, notApplied string) {
 	a.findings.resolve(c.key, notInFile, openSource, noRoutes)
-	if notApplied != "" {
-		notApplied += placeOf(c.after)
-		r.Failed = append(r.Failed, notApplied)
-		a.listUnapplied(c, notApplied)
-	}
-	if notApplied == "" || differsExceptDurable(c.before, c.after) {
+	if notApplied == "" {
 		r.addDone(c)
+		return
 	}
+	r.Failed = append(r.Failed, notApplied)
+	a.listUnapplied(c, notApplied)
 }
 
 // followFile makes the addresses of the clusters that this router follows match a reloaded file.
@@ -346,63 +372,4 @@ func (a *Agent) followFile() {
 		}
 	}
 	a.updateLists()
-}
-
-func differsExceptDurable(before, after *config.Entity) bool {
-	return before == nil || !sameSettings(sections.WithAttribute(before, "durable", true), sections.WithAttribute(after, "durable", true))
-}
-
-// removeQueueSection deletes the source, bridge, queue or topic of a section that the file no longer has. A queue with messages
-// drains first. A topic with a durable subscription, or one that has messages, is kept, which is an error.
-func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error {
-	name := c.before.Str("name")
-	if !sections.IsListed(c.kind.Name) {
-		if !a.hasReplication(c.before) {
-			return nil
-		}
-		if err := b.Delete(name, false, false); err != nil {
-			a.restoreRoutes(c.before.Str("broker"), name)
-			return err
-		}
-		a.deleteRoutes(c.key)
-		a.findings.resolve(c.key, noRoutes)
-		a.listOf(c.before.Str("broker")).outdated = true
-		r.addDone(c)
-		return nil
-	}
-	info, ok := b.Queue(name)
-	if !ok || sections.TypeOf(&info.Definition) != c.kind.Name { // a section that was skipped has not created what has its name
-		return nil
-	}
-	q := &queueRow{broker: c.before.Str("broker"), QueueInfo: info}
-	if c.kind.Name == "subscription" {
-		err := a.removeSubscriptionSection(b, q)
-		if err == nil {
-			r.addDone(c)
-		}
-		return err
-	}
-	if q.Definition.Topic.Enabled { // a subscription cannot drain, because its consumer needs the topic to attach
-		err := b.RetireTopic(name)
-		if kept := a.followBroker(q.broker, name); err != nil && kept {
-			return fmt.Errorf("%w, so the topic is kept: to remove it, run %s", err,
-				safetext.NewCommand("qdmanage", "delete", "--type", "topic").Option("--identity", c.key))
-		}
-		if err == nil {
-			r.addDone(c)
-		}
-		return err
-	}
-	if q.Count > 0 {
-		if err := a.drainQueue(q); err != nil {
-			return err
-		}
-		r.Pending = append(r.Pending, describeDrain(c.key, q.Count))
-		return nil
-	}
-	if _, err := deleteQueue(a, b, q, map[string]any{"ifEmpty": true}); err != nil {
-		return err
-	}
-	r.addDone(c)
-	return nil
 }

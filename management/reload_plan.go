@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"qdrouter/config"
+	"qdrouter/management/internal/sections"
 )
 
 // This file finds the changes of a reload, and describes them for a dry run.
@@ -79,20 +80,23 @@ func (a *Agent) PlanReload(file *config.Config) (r Reload, err error) {
 	lists.describe(&r)
 	r.addDone(slices.Concat(c.entities, c.objects)...)
 	stored, _ := a.catchUpShared(file, c.stored)
-	a.planQueues(&r, file, stored)
+	a.planBrokerRemovals(&r, c.brokers, a.planQueues(&r, file, stored))
 	a.describeRouterChanges(&r, file)
 	return r, nil
 }
 
-// planBrokers describes the changes to brokers, or returns why a new one could not be opened.
+// planBrokers describes the new and changed brokers, or returns why a new one could not be opened.
 func (a *Agent) planBrokers(r *Reload, file *config.Config, changes []change) error {
 	for _, c := range changes {
 		e := a.entity(c.key)
-		if c.after != nil && e == nil {
+		if c.after == nil {
+			continue
+		}
+		if e == nil {
 			if err := a.checkNewBroker(file, c.after); err != nil {
 				return fmt.Errorf("%s: %s%s", c.key, oneLine(err), placeOf(c.after))
 			}
-		} else if c.after != nil {
+		} else {
 			changed, kept := withRunningStore(c.after, e.config)
 			for _, name := range kept {
 				r.Left = append(r.Left, c.key+" "+name)
@@ -106,29 +110,83 @@ func (a *Agent) planBrokers(r *Reload, file *config.Config, changes []change) er
 	return nil
 }
 
-// planQueues describes the changes to queues, topics, subscriptions and replication, with their effect
-// on stored messages.
-func (a *Agent) planQueues(r *Reload, file *config.Config, changes []change) {
-	plans := a.newReloadPlans(file)
+// remains is what a reload would leave of the sections that the file no longer has, by broker.
+type remains struct {
+	kept     map[string]*config.Entity // the first section that would be kept
+	draining map[string]bool
+}
+
+// planBrokerRemovals describes what [Agent.removeBrokers] would do.
+func (a *Agent) planBrokerRemovals(r *Reload, changes []change, left remains) {
 	for _, c := range changes {
-		b := a.server.Broker(c.section().Str("broker"))
-		if b == nil {
-			r.addDone(c)
-			continue
-		}
-		if b.Where() != nil {
-			r.Pending = append(r.Pending, c.describeAtFollower())
-			continue
-		}
-		switch effect := plans.of(c.section()).Foresee(c.before, c.after); {
-		case effect.Refusal != "":
-			r.Failed = append(r.Failed, c.key+": "+effect.Refusal+placeOf(c.after))
-		case effect.Drains > 0:
-			r.Pending = append(r.Pending, describeDrain(c.key, effect.Drains))
-		case effect.Loss != "":
-			r.Done = append(r.Done, c.String()+", which "+effect.Loss)
+		switch name := c.section().Str("name"); {
+		case c.after != nil || a.entity(c.key) == nil:
+		case left.kept[name] != nil:
+			r.Pending = append(r.Pending, c.describeKeptBroker(left.kept[name]))
+		case left.draining[name] || a.hasDrainingQueues(name):
+			r.Pending = append(r.Pending, c.describeDrainingBroker())
 		default:
 			r.addDone(c)
 		}
 	}
+}
+
+// planQueues describes the changes to queues, topics, subscriptions and replication.
+func (a *Agent) planQueues(r *Reload, file *config.Config, changes []change) remains {
+	q, left := a.sortQueueChanges(r, file, changes), remains{map[string]*config.Entity{}, map[string]bool{}}
+	for _, postponed := range []bool{false, true} {
+		q.eachRemoval(postponed, func(rm *removal, refusal error) {
+			var v verdict
+			if refusal != nil {
+				r.Failed = append(r.Failed, rm.key+": "+oneLine(refusal))
+			} else if sections.IsListed(rm.kind.Name) {
+				v = a.judge(rm)
+				a.reportRemoval(r, rm, v)
+			} else if source := a.storedAs(rm.before); source != nil && source.Count > 0 {
+				r.Done = append(r.Done, fmt.Sprintf("%s, which drops its backlog of %d events", &rm.change, source.Count))
+			} else {
+				r.addDone(rm.change)
+			}
+			owner := rm.before.Str("broker")
+			left.draining[owner] = left.draining[owner] || v.drains
+			if left.kept[owner] == nil && (refusal != nil || v.keptFor != nil) {
+				left.kept[owner] = rm.parts()[0].before
+			}
+		})
+	}
+	for _, c := range changes {
+		switch b := a.server.Broker(c.section().Str("broker")); {
+		case b == nil:
+			r.addDone(c)
+		case b.Where() != nil, c.after == nil:
+		default:
+			if notApplied := a.foreseeEdit(c.after); notApplied != "" {
+				r.Failed = append(r.Failed, notApplied)
+			} else {
+				r.addDone(c)
+			}
+		}
+	}
+	return left
+}
+
+// foreseeEdit returns why a section would not be applied in full, or "".
+func (a *Agent) foreseeEdit(e *config.Entity) (notApplied string) {
+	check := func(e *config.Entity) error {
+		d, err := a.definitionOf(e)
+		if err != nil || !sections.IsQueueOrTopic(e.Type.Name) || a.storedAs(e) == nil {
+			return err
+		}
+		return a.server.Broker(e.Str("broker")).CheckUpdate(d)
+	}
+	var err error
+	if q := a.storedAs(e); q != nil && sections.IsQueueOrTopic(e.Type.Name) {
+		notApplied, _, err = a.applyToStored(e, q, check)
+	} else {
+		err = check(e)
+	}
+	if err != nil {
+		return sectionKey(e) + ": " + oneLine(err) + placeOf(e)
+	}
+	return notApplied
 }

@@ -53,7 +53,7 @@ func queuesAndBridges(b *broker.Broker) []sections.Queue {
 	all := make([]sections.Queue, len(queues))
 	for i := range queues {
 		q := &queues[i]
-		all[i] = sections.Queue{Definition: &q.Definition, Count: q.Count, Size: q.Size, Links: q.Producers + q.Consumers}
+		all[i] = sections.Queue{Definition: &q.Definition, Count: q.Count, Links: q.Producers + q.Consumers}
 	}
 	for _, bridge := range b.Bridges() {
 		all = append(all, sections.Queue{Definition: &bridge.Definition})

@@ -68,12 +68,13 @@ type store struct {
 
 	unapplied  map[sectionID]bool // sections that could not be applied in full
 	unremoved  []change           // removals that have failed; the next reload repeats them
-	fileReadAt int64              // when the queue and replication sections were read, in milliseconds since 1970
+	waiting    waitingChanges
+	fileReadAt int64 // when the queue and replication sections were read, in milliseconds since 1970
 }
 
 func newStore() store {
 	return store{byIdentity: map[string]*entity{}, byName: map[string]*entity{}, count: map[string]int{}, names: config.NewNames(),
-		unapplied: map[sectionID]bool{}}
+		unapplied: map[sectionID]bool{}, waiting: waitingChanges{removals: map[string]*removal{}, settings: map[string]withheldSection{}}}
 }
 
 // add gives e the next number and adds it to the list and all indexes.

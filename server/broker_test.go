@@ -132,18 +132,21 @@ func TestQueueDrains(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	reload := func(conf, want string) {
+	expectLinks := func(after, want string) {
 		t.Helper()
-		if err := r.Reload(parse(t, conf)); err != nil {
-			t.Fatal(err)
-		}
 		if got := links(); got != want {
-			t.Errorf("autolinks %q, want %q", got, want)
+			t.Errorf("after %s: autolinks %q, want %q", after, got, want)
 		}
 	}
-	reload(conf, "in")
-	reload(with, "in out")
-	reload(conf, "in")
+	r.mustReload(conf)
+	expectLinks("the section's removal", "in out")
+	r.manage("delete --type queue --name q drain=yes")
+	expectLinks("the drain", "in")
+	r.mustReload(with)
+	expectLinks("the section's return", "in out")
+	r.manage("delete --type queue --name q drain=yes")
+	r.mustReload(conf)
+	expectLinks("the removal of a draining queue's section", "in")
 	r.shutDown()
 	r = start(t, conf)
 	if got := links(); got != "in" {
@@ -281,6 +284,10 @@ func TestBrokerIsRemovedUnderTraffic(t *testing.T) {
 						}
 					}
 				}()
+				eventually(t, "an empty queue", func() bool { q, _ := r.Broker("b1").Queue("q"); return q.Count == 0 })
+				if err := rcv.Close(ctx); err != nil { // a consumer keeps the queue
+					t.Fatal(err)
+				}
 				eventually(t, "the broker goes", func() bool { return r.Broker("b1") == nil })
 			}
 		})

@@ -311,7 +311,8 @@ func TestTenantManagesItsOwnSpace(t *testing.T) {
 		{request("CREATE", "queue", "name", "acme/dead"), body{"maxCount": 5}, 201, ""},
 		{request("UPDATE", "queue", "name", "acme/orders"), body{"deadLetterAddress": "acme/dead"}, 200, ""},
 		{request("MOVE", "queue", "name", "acme/orders", "to", "acme/dead"), nil, 200, "moved:1"},
-		{request("DELETE", "queue", "name", "acme/dead"), nil, 204, ""},
+		{request("DELETE", "queue", "name", "acme/dead"), nil, 400, "has 1 message"},
+		{request("DELETE", "queue", "name", "acme/dead", "ifEmpty", "no"), nil, 204, ""},
 		{request("CREATE", "router.config.address", "name", "news"), body{"prefix": "acme/news", "distribution": "multicast"}, 201, ""},
 		{request("DELETE", "router.config.address", "name", "news"), nil, 204, ""},
 

@@ -171,7 +171,7 @@ func (t *Task) agreesWithEntity(arg client.Entry, entity client.Map) bool {
 		if attribute = entityType.Lookup(arg.Key); attribute != nil && attribute.DeprecationName != "" {
 			names = []string{attribute.Name, attribute.DeprecationName}
 		}
-		if arg.Key == "force" && slices.Contains(forceTypes, entityType.Name) {
+		if isArgumentAmongAttributes(entityType, arg.Key) {
 			attribute = &config.Attribute{Type: config.Boolean}
 		}
 	}

@@ -49,6 +49,9 @@ func declare(usage string, words wordKind, options []string, summary, example st
 			if value == "" {
 				value = "TEXT"
 			}
+			if a.Name == "ifEmpty" { // yes is its default
+				value = "no"
+			}
 			o.keyword(a.Name, value, a.Description)
 		}
 	}
@@ -84,9 +87,9 @@ var table = []*Operation{
 	declare("read --type TYPE --name NAME", noWords, entityOptions,
 		"Print the attributes of one entity.", "--type queue --name orders"),
 	declare("update --type TYPE --name NAME ATTRIBUTE=VALUE...", attributeWords, slices.Concat(entityOptions, []string{"stdin"}),
-		"Change attributes of an entity, and print all its attributes. An ATTRIBUTE without =VALUE is cleared.", "--type queue --name orders maxCount=5000"),
+		"Change attributes of an entity, and print all its attributes. An ATTRIBUTE without =VALUE is cleared. A change that drops messages needs ifEmpty=no.", "--type queue --name orders maxCount=5000"),
 	declare("delete --type TYPE --name NAME [ARGUMENT=VALUE...]", noWords, keywordOptions,
-		"Delete an entity. The arguments need --type queue; ifEmpty and ifUnused also apply to a topic or subscription.", "--type queue --name orders ifEmpty=yes"),
+		"Delete an entity. The arguments need --type queue; ifEmpty and ifUnused also apply to a topic or subscription.", "--type queue --name orders"),
 
 	declare("send ADDRESS [BODY...]", ownWords, []string{"count", "durable", "ttl", "stdin", "body", "properties"},
 		"Send one message for each body, and wait until each is accepted.", "orders hello --durable").meaning(map[string]string{

@@ -39,8 +39,12 @@ func parseAttributes(args []string, typeName string) (client.Map, error) {
 	return attributes, nil
 }
 
-// forceTypes are the types whose CREATE takes the argument force among its attributes (QUEUE 2.6).
-var forceTypes = []string{"queue", "topic", "subscription", "queueTemplate", "topicTemplate"}
+// isArgumentAmongAttributes reports whether the CREATE or UPDATE of a type takes a boolean argument among its attributes:
+// force (QUEUE 2.6) or ifEmpty (MG 9.3).
+func isArgumentAmongAttributes(t *config.EntityType, name string) bool {
+	holdsMessages := t.Name == "queue" || t.Name == "topic"
+	return (name == "ifEmpty" && holdsMessages) || (name == "force" && (holdsMessages || slices.Contains([]string{"subscription", "queueTemplate", "topicTemplate"}, t.Name)))
+}
 
 func parseAttributeValue(name, text, typeName string) (any, error) {
 	switch text {
@@ -57,7 +61,7 @@ func parseAttributeValue(name, text, typeName string) (any, error) {
 		return nil, client.Failf("ValidationError", "No such entity type '%s'", typeName)
 	}
 	attribute := entityType.Lookup(name)
-	if attribute == nil && name == "force" && slices.Contains(forceTypes, entityType.Name) {
+	if attribute == nil && isArgumentAmongAttributes(entityType, name) {
 		return text, nil
 	}
 	if attribute == nil {

@@ -9,7 +9,7 @@ import (
 type Store struct {
 	Broker    string
 	Clustered bool
-	Record    string // the last result of [Plan.History] or [Plan.Record] that the broker has stored; "" = none
+	Record    string // the last result of [Plan.Record] that the broker has stored; "" = none
 }
 
 // A Plan is one start, reload or retry at one broker.
@@ -40,8 +40,9 @@ func (p *Plan) stored() map[string]*Queue {
 // A Step says what to do with one section of the file.
 type Step struct {
 	Section *config.Entity
-	Apply   *config.Entity // the section to apply in place of Section; nil = the store is kept
-	Err     error          // why the section defines nothing
+	Applies bool  // false = the store is kept
+	InPart  bool  // set by the agent if the store could take only some of the section's settings
+	Err     error // why the section defines nothing
 
 	// These are set only by [Plan.Start].
 	Unchanged    bool // applying the section changes nothing in the store
@@ -65,51 +66,20 @@ func (p *Plan) newStep(e *config.Entity) *Step {
 	return s
 }
 
-// History returns the record to store before steps are run, so that a crash cannot make their values count as edits again.
-func (p *Plan) History() string {
-	r := p.record
-	if r.hasEdits {
-		r.Since = max(r.Since, p.readAt)
-	}
-	stored := *r
-	if !r.found {
-		stored.Digests = nil // nil digests tell the next start or leader that no section has been applied
-	}
-	return stored.encode()
-}
-
 // Record returns the record to store once the results of all steps are noted.
 func (p *Plan) Record() string {
 	stored := *p.record
-	if p.text.Serial > stored.Shared.Serial { // not in History, so that the next leader completes an interrupted text
+	if p.text.Serial > stored.Shared.Serial {
 		stored.Shared = p.text
 	}
 	return stored.encode()
 }
 
-// Edit returns the step for a section that a reload has changed. before is nil if the section is new.
-func (p *Plan) Edit(before, after *config.Entity) *Step {
-	if before == nil {
-		p.Forget(after)
-	}
-	s := p.newStep(after)
-	s.Apply = after // the attempt reports an error
-	if s.Err == nil {
-		s.Apply = p.withoutLosses(s, func(setting *lossySetting) bool {
-			return before != nil && setting.inSection(before) != setting.inSection(after)
-		})
-	}
+// Edit returns the step for a section that a reload has added or changed.
+func (p *Plan) Edit(e *config.Entity) *Step {
+	s := p.newStep(e)
+	s.Applies = true // if the section defines nothing, the attempt reports that
 	return s
-}
-
-// Forget ends the history of a section that has left the file.
-func (p *Plan) Forget(e *config.Entity) { p.record.noteRemoved(historyKey(e)) }
-
-// ForgetAllExcept calls [Plan.Forget] for the sections that a file lacks. It reports whether the store has had any history.
-func (p *Plan) ForgetAllExcept(file []*config.Entity) bool {
-	had := len(p.record.Settings) > 0
-	p.record.noteAllRemovedExcept(file)
-	return had
 }
 
 // NoteApplied records that a reload or retry has applied a section.
@@ -117,8 +87,22 @@ func (p *Plan) NoteApplied(e *config.Entity) {
 	p.noteSuccess(e)
 	if d, err := p.host.Define(e); err == nil {
 		p.record.Digests[d.Name] = digestOf(*d)
-		p.record.noteApplied(e)
 	}
+}
+
+// NoteAppliedInPart records that a reload has applied only some settings of a section, so that the next start or leader tries again.
+func (p *Plan) NoteAppliedInPart(e *config.Entity) {
+	p.noteSuccess(e)
+	if d, err := p.host.Define(e); err == nil {
+		p.record.Digests[d.Name] = outOfStep
+		p.NoteFailed(d)
+	}
+}
+
+// NoteKept records that a section has left the file, and that a reload has kept its queue.
+func (p *Plan) NoteKept(e *config.Entity) {
+	p.noteSuccess(e)
+	p.record.Digests[e.Str("name")] = outOfStep
 }
 
 // NoteRemoved records that a reload has removed a section.
@@ -139,19 +123,11 @@ func (p *Plan) NoteFailed(d *queue.Definition) {
 }
 
 // WarnOfChange warns if a step that has been run has changed a stored queue. before is the section that it replaces in a reload, or nil.
-// Such an edit is worth a warning only if it drops messages or undoes a request.
+// Such an edit is worth a warning only if it undoes a request.
 func (p *Plan) WarnOfChange(s *Step, before *config.Entity) {
-	d, err := p.host.Define(s.Apply)
-	if err != nil || s.stored == nil {
-		return
+	if s.Err == nil && s.stored != nil && (before == nil || !p.matches(before, s.stored)) {
+		p.warnOfDifference(s.Section, Difference(p.host, s.stored.Definition, s.wanted), "The file is applied")
 	}
-	decision := "The file is applied"
-	if loss := lossOf(p.host, d, s.stored); loss != "" {
-		decision += ", which " + loss
-	} else if before != nil && p.matches(before, s.stored) {
-		return
-	}
-	p.warnOfDifference(s.Apply, Difference(p.host, s.stored.Definition, d), decision)
 }
 
 // matches reports whether a queue has the settings of a section.

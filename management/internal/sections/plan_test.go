@@ -51,16 +51,6 @@ func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
 	}
 }
 
-func TestRetryOfANewSectionDropsNoMessagesOfATemplatesQueue(t *testing.T) {
-	for _, d := range []queue.Definition{{Ring: true, MaxCount: 2}, {LastValueKey: "k"}} {
-		p := NewPlan(fakeHost{}, Store{}, 0)
-		p.record.Failed[d.Name] = digestOf(d)
-		if _, superseded := p.failureOf(&d, &Queue{Definition: &queue.Definition{}}); !superseded {
-			t.Errorf("%+v is retried", d)
-		}
-	}
-}
-
 // A fakeHost is one broker. Each of its queues has 10 messages.
 type fakeHost map[string]*queue.Definition
 
@@ -115,17 +105,14 @@ func (s *site) limit() int64 {
 }
 
 func (s *site) apply(step *Step) {
-	if step.Apply != nil {
-		s.host["q"], _ = s.host.Define(step.Apply)
+	if step.Applies {
+		s.host["q"], _ = s.host.Define(step.Section)
 	}
 }
 
 func (s *site) start(file *config.Entity, readAt int64) {
 	p := NewPlan(s.host, s.store, readAt)
-	steps := p.Start([]*config.Entity{file}, s.now)
-	if steps[0].Apply != nil {
-		s.store.Record = p.History()
-	}
+	steps := p.Start([]*config.Entity{file})
 	s.apply(steps[0])
 	if _, store := p.FinishStart(steps, nil); store {
 		s.store.Record = p.Record()
@@ -134,8 +121,8 @@ func (s *site) start(file *config.Entity, readAt int64) {
 
 func (s *site) reload(file *config.Entity, fails bool) {
 	p := NewPlan(s.host, s.store, s.now)
-	step := p.Edit(s.file, file)
-	s.file, s.readAt, s.store.Record = file, s.now, p.History()
+	step := p.Edit(file)
+	s.file, s.readAt = file, s.now
 	if fails {
 		p.NoteFailed(step.wanted)
 	} else {
@@ -145,8 +132,7 @@ func (s *site) reload(file *config.Entity, fails bool) {
 	s.store.Record = p.Record()
 }
 
-// Every limit in a file would drop messages, and every limit of a request keeps them.
-func TestOnlyAnEditDropsMessagesInAnyOrder(t *testing.T) {
+func TestTheLaterOfAnEditAndARequestWinsInAnyOrder(t *testing.T) {
 	const length = 4
 	events := []string{"restart", "edit and restart", "edit and reload", "failed reload", "retry", "update", "delete", "outdated leader"}
 	first := parseFile(t, "queue {\n name: q\n limitPolicy: ring\n maxCount: 9\n}\n").Of("queue")[0]
@@ -155,31 +141,29 @@ func TestOnlyAnEditDropsMessagesInAnyOrder(t *testing.T) {
 			s := site{host: fakeHost{}, store: Store{Clustered: clustered}, file: first, now: 1, readAt: 1}
 			s.start(first, 1)
 			var history []string
-			mayRetry := false // a reload has failed while the queue did not exist
+			owed := false   // an edit has failed, and no request has followed
+			var found int64 // the limit at that failure
 			for i := range int64(length) {
 				s.now++
 				event, want, edited := events[order>>(3*i)&7], s.limit(), WithAttribute(first, "maxCount", 8-i)
 				history = append(history, event)
+				if (event == "restart" || event == "retry") && owed && s.limit() == found {
+					want, owed = s.file.Int("maxCount"), false
+				}
 				switch event {
 				case "restart":
-					if want == 0 && (!clustered || mayRetry) {
-						want = s.file.Int("maxCount")
-					}
-					s.readAt, mayRetry = s.now, false
+					s.readAt = s.now
 					s.start(s.file, s.readAt)
 				case "edit and restart":
-					s.file, s.readAt, want, mayRetry = edited, s.now, 8-i, false
+					s.file, s.readAt, want, owed = edited, s.now, 8-i, false
 					s.start(s.file, s.readAt)
 				case "edit and reload":
-					want, mayRetry = 8-i, false
+					want, owed = 8-i, false
 					s.reload(edited, false)
 				case "failed reload":
-					mayRetry = want == 0
+					owed, found = true, want
 					s.reload(edited, true)
 				case "retry":
-					if want == 0 && mayRetry {
-						want, mayRetry = s.file.Int("maxCount"), false
-					}
 					p := NewPlan(s.host, s.store, s.readAt)
 					for _, step := range p.Retry([]*config.Entity{s.file}) {
 						s.apply(step)
@@ -201,6 +185,22 @@ func TestOnlyAnEditDropsMessagesInAnyOrder(t *testing.T) {
 					t.Fatalf("clustered %v, %q: the limit is %d, want %d; the record is %s", clustered, history, s.limit(), want, s.store.Record)
 				}
 			}
+		}
+	}
+}
+
+func TestSingleBrokerAppliesAnEditWhateverItsRecordAndClock(t *testing.T) {
+	old := parseFile(t, "queue {\n name: q\n maxCount: 9\n}\n").Of("queue")[0]
+	d, _ := fakeHost{}.Define(old)
+	ofRelease050 := `{"digests":{"q":"` + digestOf(*d) + `"},"readAt":5000,"since":5000,"settings":{"queue q":{"values":{"maxCount":{"applied":"maxCount=9"}}}}}`
+	for _, tt := range []struct {
+		record       string
+		inFile, want int64
+	}{{ofRelease050, 9, 100}, {ofRelease050, 7, 7}, {"", 9, 9}} {
+		s := site{host: fakeHost{}, store: Store{Record: tt.record}}
+		s.host["q"], _ = s.host.Define(WithAttribute(old, "maxCount", int64(100)))
+		if s.start(WithAttribute(old, "maxCount", tt.inFile), 1); s.limit() != tt.want {
+			t.Errorf("%+v: the limit is %d", tt, s.limit())
 		}
 	}
 }

@@ -23,17 +23,12 @@ type record struct {
 	// Shared is the newest shared text that was applied. A record of release 0.4.0 lacks it.
 	Shared storedText `json:"shared,omitzero"`
 
-	// These tell an edit of a setting that drops messages from other edits. A record of release 0.2.0 lacks them.
-	Settings map[string]*sectionHistory `json:"settings,omitempty"` // by historyKey
-	Removed  []removedSection           `json:"removed,omitempty"`  // oldest first
-	// Since is like ReadAt, for the start of Settings and for each attempt to apply an edit of them. A file that was read earlier has no edits.
-	Since int64 `json:"since,omitempty"`
-	// Earlier has the Digests from before the start of Settings that differed from the leader's sections. Their values are unknown.
-	Earlier map[string]string `json:"earlier,omitempty"`
-
-	found    bool // false for a new store and for one of release 0.1.0
-	hasEdits bool // noteAttempt has found one
+	found bool // false for a new store and for one of release 0.1.0
 }
+
+// outOfStep is the digest of a section that was applied only in part, or has left the file while its queue remains. It differs from
+// every real digest, so any section of that name counts as edited.
+const outOfStep = "-"
 
 // parseRecord decodes a record. Any other text gives an empty one.
 func parseRecord(text string) *record {
@@ -44,12 +39,6 @@ func parseRecord(text string) *record {
 	r.found = r.Digests != nil
 	if !r.found {
 		r.Digests = map[string]string{}
-	}
-	if r.Settings == nil {
-		r.Settings = map[string]*sectionHistory{}
-	}
-	if r.Earlier == nil {
-		r.Earlier = map[string]string{}
 	}
 	if r.Failed == nil {
 		r.Failed = map[string]string{}

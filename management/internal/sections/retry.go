@@ -17,9 +17,10 @@ func (p *Plan) attemptOf(d *queue.Definition) string {
 	return digestOf(*d) + p.settingsDigest(p.replacedBy(d))
 }
 
-// replacedBy returns the stored definition that a section's definition d would replace, or nil. It leaves out a queue that deletes itself.
+// replacedBy returns the stored definition that a section's definition d would replace, or nil. It leaves out a queue that deletes itself,
+// and one in memory that is to be durable, because neither needs a request to disappear.
 func (p *Plan) replacedBy(d *queue.Definition) *queue.Definition {
-	if stored := p.host.Lookup(p.broker, d.Name); stored != nil && TypeOf(stored) == TypeOf(d) && stored.Lifetime == queue.Manual {
+	if stored := p.host.Lookup(p.broker, d.Name); stored != nil && TypeOf(stored) == TypeOf(d) && stored.Lifetime == queue.Manual && (stored.Durable || !d.Durable) {
 		return stored
 	}
 	if d.Role != queue.Bridging {
@@ -64,8 +65,7 @@ func (p *Plan) failureOf(d *queue.Definition, q *Queue) (failed, superseded bool
 		return true, false
 	}
 	ofTemplate := IsQueueOrTopic(TypeOf(d)) && (!q.Definition.Waypoint || q.Definition.Lifetime != queue.Manual)
-	// A request may have created or changed such a queue too, so a retry must not make it drop messages.
-	return true, !ofTemplate || d.Ring || d.LastValueKey != ""
+	return true, !ofTemplate
 }
 
 // Retry returns the steps for those of the sections that are to be tried again. They are the ones that have failed at this router.
@@ -76,13 +76,13 @@ func (p *Plan) Retry(unapplied []*config.Entity) (steps []*Step) {
 		case s.Err != nil, e.IsShared() && p.isOutdated():
 			continue
 		case p.record.mayHaveLostFailure(s):
-		case !s.failed: // another leader has applied or replaced it, or only a change of durable is left
+		case !s.failed: // another leader has applied or replaced it
 			continue
 		case s.superseded:
 			p.host.Warnf("The %s at %s:%d is not retried, because its queue has changed since: reload to apply it", e.Type.Name, e.File, e.Line)
 			continue
 		}
-		s.Apply = p.withoutLosses(s, func(*lossySetting) bool { return false })
+		s.Applies = true
 		steps = append(steps, s)
 	}
 	return steps

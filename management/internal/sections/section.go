@@ -29,21 +29,16 @@ type Host interface {
 
 // A Queue is a stored queue, topic, subscription, source or bridge.
 type Queue struct {
-	Definition  *queue.Definition
-	Count, Size int64 // of its messages
-	Links       int
+	Definition *queue.Definition
+	Count      int64 // of its messages
+	Links      int
 }
 
-// ByName indexes a broker's queues. It gives a topic the highest count and size of its subscriptions, which have its limits.
+// ByName indexes a broker's queues.
 func ByName(queues []Queue) map[string]*Queue {
 	stored := make(map[string]*Queue, len(queues))
 	for i := range queues {
 		stored[queues[i].Definition.Name] = &queues[i]
-	}
-	for _, s := range queues {
-		if topic := stored[s.Definition.Subscription.Topic]; topic != nil {
-			topic.Count, topic.Size = max(topic.Count, s.Count), max(topic.Size, s.Size)
-		}
 	}
 	return stored
 }

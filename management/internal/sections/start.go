@@ -8,16 +8,9 @@ import (
 	"qdrouter/config"
 )
 
-// Start returns a step for each of the broker's sections, when it has started or become its cluster's leader at now, in Unix milliseconds.
-// A single broker gets each section. In a cluster, the stored definitions win, except over sections that were edited since they were last
-// applied. No step deletes anything. [Plan.FinishStart] must follow.
-func (p *Plan) Start(file []*config.Entity, now int64) []*Step {
-	r := p.record
-	startsHistory := p.clustered && r.Since == 0 && len(r.Settings) == 0
-	if startsHistory {
-		r.Since = now
-	}
-	mayHaveEdits := !p.clustered || (p.isFileNewer() && p.readAt > r.Since)
+// Start returns a step for each of the broker's sections, when it has started or become its cluster's leader. The stored definitions
+// win, except over sections that were edited since they were last applied. No step deletes anything. [Plan.FinishStart] must follow.
+func (p *Plan) Start(file []*config.Entity) []*Step {
 	steps := make([]*Step, len(file))
 	for i, e := range file {
 		s := p.newStep(e)
@@ -28,25 +21,20 @@ func (p *Plan) Start(file []*config.Entity, now int64) []*Step {
 		if e.IsShared() && p.isOutdated() {
 			continue
 		}
-		if startsHistory {
-			r.noteEarlier(s.wanted.Name, s.digest)
-		}
 		s.Resolved = !p.isEdited(s) && (s.stored == nil || s.stored.Definition.Durable == s.wanted.Durable)
 		if !p.appliesAtStart(s) {
 			p.keep(s)
 			continue
 		}
-		s.Apply = p.withoutLosses(s, func(*lossySetting) bool { return mayHaveEdits || p.isNewer(e) })
+		s.Applies = true
 		s.Unchanged = s.stored != nil && *s.stored.Definition == *s.wanted
-	}
-	if !p.isOutdated() { // the sections that it lacks may be those of the newer text
-		r.noteAllRemovedExcept(file)
 	}
 	return steps
 }
 
-// isFileNewer reports whether the file was read after the last edit that any member has applied.
-func (p *Plan) isFileNewer() bool { return p.readAt > p.record.ReadAt }
+// isFileNewer reports whether the file was read after the last edit that any member has applied. A single broker has only one
+// file, so its clock does not matter.
+func (p *Plan) isFileNewer() bool { return !p.clustered || p.readAt > p.record.ReadAt }
 
 func (p *Plan) isEdited(s *Step) bool {
 	return p.record.Digests[s.wanted.Name] != s.digest && !s.superseded
@@ -54,17 +42,19 @@ func (p *Plan) isEdited(s *Step) bool {
 
 func (p *Plan) appliesAtStart(s *Step) bool {
 	switch {
-	case !p.clustered, s.failed && !s.superseded:
+	case s.failed && !s.superseded:
 		return true
 	case s.stored == nil && !(s.wanted.Durable && p.record.found): // otherwise a request may have deleted it
 		return true
+	case !p.record.found: // a single broker's file has no rival, but a member's may be outdated
+		return !p.clustered
 	}
-	return p.record.found && p.isEdited(s) && (p.isFileNewer() || p.isNewer(s.Section))
+	return p.isEdited(s) && (p.isFileNewer() || p.isNewer(s.Section))
 }
 
 // keep records a section that is not applied, and warns if it differs from the store.
 func (p *Plan) keep(s *Step) {
-	applied, reason := p.record.Digests[s.wanted.Name], "a change of leader applies only edited sections"
+	applied, reason := p.record.Digests[s.wanted.Name], "only an edited section is applied"
 	nameIsFree := s.stored == nil || TypeOf(s.stored.Definition) == s.Section.Type.Name
 	if s.superseded && applied == "" && nameIsFree {
 		reason = "its queue may have changed since the section failed: reload to apply it"
@@ -74,7 +64,6 @@ func (p *Plan) keep(s *Step) {
 	if s.stored != nil {
 		difference = Difference(p.host, s.stored.Definition, s.wanted)
 	}
-	p.record.noteKept(s.Section, applied == s.digest || difference == "")
 	p.warnOfDifference(s.Section, difference, "The store is kept, because "+reason)
 }
 
@@ -100,12 +89,12 @@ func (p *Plan) FinishStart(steps []*Step, failed map[*config.Entity]bool) (lefto
 		_, known := r.Digests[name]
 		return digest == "" && !known && next.failures[name] == ""
 	})
-	if p.clustered && !p.isFileNewer() { // keep the record of sections that the newer file has deleted
+	if !p.isFileNewer() { // keep the record of sections that the newer file has deleted
 		maps.Copy(next.digests, r.Digests)
 		maps.Copy(next.digests, next.retried)
 	}
 	if maps.Equal(next.digests, r.Digests) && maps.Equal(next.failures, r.Failed) {
-		return leftovers, r.found || p.text.Serial > 0 // the record's settings or shared text may have changed
+		return leftovers, r.found || p.text.Serial > 0 // the record's shared text may have changed
 	}
 	r.Digests, r.Failed = next.digests, next.failures
 	if r.found && p.isFileNewer() {
@@ -123,12 +112,15 @@ type results struct {
 func (p *Plan) noteResult(next results, s *Step, failed bool) {
 	r, name := p.record, s.wanted.Name
 	switch {
-	case s.Apply == nil && r.found:
+	case !s.Applies && r.found:
 		next.digests[name] = r.Digests[name]
-	case s.Apply == nil:
+	case !s.Applies:
 		next.digests[name] = s.digest
 	case failed:
 		next.digests[name] = r.Digests[name]
+		if s.InPart {
+			next.digests[name] = outOfStep
+		}
 		if !s.superseded { // only the first failure shows that a request has changed the queue since
 			next.failures[name] = p.attemptOf(s.wanted)
 		}
@@ -140,7 +132,6 @@ func (p *Plan) noteResult(next results, s *Step, failed bool) {
 		if s.failed || (p.isEdited(s) && (p.isFileNewer() || p.isNewer(s.Section))) {
 			delete(next.failures, name)
 		}
-		r.noteApplied(s.Section)
 		p.WarnOfChange(s, nil)
 	}
 }
@@ -152,9 +143,9 @@ func (p *Plan) findLeftovers(digests map[string]string) (leftovers []*queue.Defi
 		if _, inFile := digests[name]; inFile {
 			continue
 		}
-		digest, wasInFile := p.record.Digests[name]
+		_, wasInFile := p.record.Digests[name]
 		if wasInFile {
-			digests[name] = digest
+			digests[name] = outOfStep
 		}
 		if d := stored[name].Definition; wasInFile || !IsListed(TypeOf(d)) {
 			leftovers = append(leftovers, d)

@@ -1,7 +1,7 @@
 package sections
 
 // A record that release 0.2.0 has stored has only Digests and ReadAt. This file makes up for the
-// failures and the history that it lacks.
+// failures that it lacks.
 
 // markIfNew gives a section that has failed an empty digest, unless it has been applied before.
 func (r *record) markIfNew(name string) {
@@ -19,11 +19,4 @@ func (r *record) isMarked(name string) bool {
 // mayHaveLostFailure reports whether a section has neither been applied nor got a queue, so that even its mark may have been dropped.
 func (r *record) mayHaveLostFailure(s *Step) bool {
 	return r.Digests[s.wanted.Name] == "" && s.stored == nil
-}
-
-// noteEarlier keeps the digest that a section has had before its history starts, if the leader's file has another.
-func (r *record) noteEarlier(name, digest string) {
-	if earlier := r.Digests[name]; earlier != "" && earlier != digest {
-		r.Earlier[name] = earlier
-	}
 }

@@ -75,7 +75,7 @@ func (b *Broker) Add(t testing.TB, queue string) {
 // Remove deletes a queue with its messages.
 func (b *Broker) Remove(t testing.TB, queue string) {
 	t.Helper()
-	b.router.Qdmanage(t, "", "delete", "--type", "queue", "--name", queue)
+	b.router.Qdmanage(t, "", "delete", "--type", "queue", "--name", queue, "ifEmpty=no")
 }
 
 // Depth returns the number of messages in a queue.

@@ -301,7 +301,7 @@ func TestDeletedQueuesAccumulateNoUnsettledDeliveries(t *testing.T) {
 			consumer.Grant(round)
 			s.Sender(Named, "work").Put(distinctValues(round, 1)...)
 			consumer.Receive(round)
-			m.Must("DELETE", "queue", "acme/work", nil)
+			m.Must("DELETE", "queue", "acme/work", Attributes{"ifEmpty": false})
 		}
 		m.MustCreate("queue", "acme/work", nil)
 		consumer.ExpectDetach(amqp.ErrCondResourceLimitExceeded)

@@ -20,7 +20,9 @@ func TestLastValues(t *testing.T) {
 		r := deploy(t, Attributes{})
 		producer, manager := r.Connect(t).Sender(Named, "q"), r.Agent(t)
 		producer.Put(Quotes("a1", "b1", "a2", "a3")...)
-		manager.ChangeQueue("q", "lastValueKey", "symbol")
+		if _, err := manager.Update("queue", "q", Attributes{"lastValueKey": "symbol", "ifEmpty": false}); err != nil {
+			t.Fatal(err)
+		}
 		manager.Await("queue", "q", Attributes{"msgDepth": 2, "discardsReplaced": 2, "flowStopSize": 0})
 		producer.Put(Quotes("b2")...)
 		manager.ChangeQueue("q", "lastValueKey", "")
@@ -55,7 +57,7 @@ func TestLastValues(t *testing.T) {
 		r.Connect(t).Sender(Named, "work").Put(Quotes("a2", "b2")...)
 		r.Connect(t).Receiver("work").Fetch("a2").Settle(StateRejected)
 		r.Agent(t).Await("queue", "work", Attributes{"msgDepth": 1})
-		r.Agent(t).Must("MOVE", "queue", "work", Attributes{"to": "q"})
+		r.Agent(t).Must("MOVE", "queue", "work", Attributes{"to": "q", "ifEmpty": false})
 		r.Connect(t).Receiver("q").ExpectOnly("a2", "b2")
 	})
 	Simulated(t, "a replaced message is acknowledged in a transaction", func(t *Simulation) {

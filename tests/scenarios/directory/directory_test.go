@@ -425,7 +425,7 @@ func TestRenamedRouterLeavesNoNames(t *testing.T) {
 		n.home.Settings = Attributes{"id": "renamed"}
 		Start(n.home)
 		n.site.Publish("news", "first")
-		n.home.Agent(t).Must("DELETE", "topic", "news", nil)
+		n.home.Agent(t).Must("DELETE", "topic", "news", Attributes{"ifEmpty": false})
 		time.Sleep(time.Second)
 		for _, r := range n.others() {
 			r.ExpectOrdinary("news")

@@ -139,7 +139,7 @@ func TestEndedEnlargementLeavesNoDebt(t *testing.T) {
 		agent.MustCreate("queue", "a", nil)
 		time.Sleep(10 * time.Second)
 		sendAll(w.out, 1000)
-		agent.Must("DELETE", "queue", "a", nil)
+		agent.Must("DELETE", "queue", "a", Attributes{"ifEmpty": false})
 		time.Sleep(40 * time.Second)
 		w.fast.Detach()
 		n.sink(n.centre, "a")

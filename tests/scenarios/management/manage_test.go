@@ -80,9 +80,9 @@ func TestQueuesAreManagedFromAnyRouter(t *testing.T) {
 				t.Fatal(err)
 			}
 			there.Await("queue", "orders", Attributes{"msgDepth": 1, "maxCount": 77})
-			here.Must("DELETE", "subscription", there.Subscriptions("news", "name")[0]["name"].(string), nil)
+			here.Must("DELETE", "subscription", there.Subscriptions("news", "name")[0]["name"].(string), Attributes{"ifEmpty": false})
 			there.Await("topic", "news", Attributes{"subscriptionCount": 0})
-			here.Must("DELETE", "queue", "parked", nil)
+			here.Must("DELETE", "queue", "parked", Attributes{"ifEmpty": false})
 			host.AwaitAbsence("queue", "parked")
 			host.AwaitLog("Performed delete queue parked for user 'anonymous' of router " + access.ID)
 

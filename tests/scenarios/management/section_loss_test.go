@@ -15,35 +15,6 @@ import (
 // afterExpiry is long enough for an expiry of 60 seconds to delete a subscription.
 const afterExpiry = 2 * time.Minute
 
-func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
-	t.Parallel()
-	expiring := func(seconds int) string {
-		return Section("topic", Attributes{"name": "news", "subscriptionExpirySeconds": seconds})
-	}
-	for _, extended := range []int64{0, 3600} {
-		Simulated(t, fmt.Sprint("extended to ", extended), func(t *Simulation) {
-			r := Standalone(t, StoreSection(t), expiring(60))
-			Start(r)
-			r.Archive("news")
-			r.Agent(t).Change("topic", "news", "subscriptionExpirySeconds", extended)
-			r.Agent(t).Change("topic", "news", "maxCount", int64(7))
-			r.Process.Terminate(t)
-			Start(r)
-			r.Agent(t).Await("topic", "news", Attributes{"maxCount": 0, "subscriptionExpirySeconds": extended})
-			r.Publish("news", "kept")
-			time.Sleep(afterExpiry)
-			r.ExpectArchived("news", "kept")
-			r.AwaitLog("To use the file's value, run qdmanage update --type topic --identity broker/news subscriptionExpirySeconds=60")
-
-			r.Process.Terminate(t)
-			r.ReplaceSection(expiring(60), expiring(30))
-			Start(r)
-			time.Sleep(time.Minute)
-			r.Agent(t).Await("topic", "news", Attributes{"subscriptionCount": 0})
-		})
-	}
-}
-
 func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 	t.Parallel()
 	run := func(t *Simulation, reload bool) {
@@ -71,27 +42,6 @@ func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 	}
 	Simulated(t, "restart", func(t *Simulation) { run(t, false) })
 	Simulated(t, "reload and restart", func(t *Simulation) { run(t, true) })
-}
-
-func TestUneditedSectionThatHasFailedDropsNoMessages(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t, StoreSection(t), Section("topicTemplate", Attributes{"prefix": "events", "maxTopics": 1}), QueueSection("dead"), deadAuditSection,
-			Section("queue", Attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}))
-		Start(r)
-		r.Agent(t).ChangeQueue("q", "deadLetterAddress", "dead")
-		r.Agent(t).ChangeQueue("q", "maxCount", 100)
-		r.Agent(t).Must("DELETE", "topic", "events.dead", nil)
-		r.Archive("events.other")
-		r.Process.Terminate(t)
-		Start(r)
-		r.AwaitLog("could not be created")
-		r.Publish("q", Numbers(0, 5)...)
-		r.Agent(t).Must("DELETE", "topic", "events.other", nil)
-		r.Process.Terminate(t)
-		Start(r)
-		r.ExpectQueued("q", Numbers(0, 5)...)
-	})
 }
 
 func changeBrokerDefaults(r *Router) {
@@ -244,47 +194,8 @@ func TestEditOfAnotherAttributeKeepsRaisedLimits(t *testing.T) {
 				}
 				r.host.Agent(t).Await("queue", "ring", Attributes{"deadLetterAddress": "events.dead", "maxCount": 100})
 				r.host.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": "events.dead", "subscriptionExpirySeconds": 0})
-				r.host.AwaitLog("run qdmanage update --type queue --identity broker/ring maxCount=2 limitPolicy=ring")
+				r.host.AwaitLog("update --type queue --identity broker/ring limitPolicy=ring maxCount=2 ifEmpty=no")
 				r.retry()
-				r.expectNoLoss()
-			})
-		})
-	}
-}
-
-func TestEditThatWouldDropMessagesGetsOneAttempt(t *testing.T) {
-	t.Parallel()
-	before, failing := lossySections(10, 0, ""), lossySections(2, 60, "events.dead")
-	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
-		r.fill()
-		r.edit(before, failing)
-		r.host.AwaitLog("could not be created")
-		r.freeCapacity(t)
-		r.retry()
-		r.host.Agent(t).Await("queue", "ring", Attributes{"deadLetterAddress": "events.dead", "maxCount": 10})
-		r.host.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": "events.dead", "subscriptionExpirySeconds": 0})
-		r.host.AwaitLog("run qdmanage update --type queue --identity broker/ring maxCount=2 limitPolicy=ring")
-
-		r.edit(failing, lossySections(3, 60, "")) // Only maxCount has a new value.
-		r.host.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": nil, "subscriptionExpirySeconds": 0})
-		r.access.ExpectQueued("ring", Numbers(2, 5)...)
-	})
-}
-
-func TestNewSectionThatHasFailedIsStillNew(t *testing.T) {
-	t.Parallel()
-	failing := lossySections(50, 3600, "events.dead")
-	for name, before := range map[string]string{"another section": QueueSection("other"), "no section": "# no sections\n"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
-				r.host.Agent(t).MustCreate("queue", "ring", nil)
-				r.host.Agent(t).MustCreate("topic", "news", nil)
-				r.fill()
-				r.edit(before, failing)
-				r.host.Agent(t).Await("queue", "ring", Attributes{"maxCount": 0}) // It has failed, or a new leader has kept the store.
-				r.edit(failing, lossySections(2, 60, ""))
-				r.host.AwaitLog("maxCount is 0 in the store and 2 in the file")
 				r.expectNoLoss()
 			})
 		})
@@ -307,7 +218,7 @@ func TestRetryKeepsLimitsThatWereRaisedAfterTheFailedEdit(t *testing.T) {
 	})
 }
 
-func TestRollbackOfAFailedEditIsNoEdit(t *testing.T) {
+func TestRollbackOfAFailedEditDropsNoMessages(t *testing.T) {
 	t.Parallel()
 	before, after := lossySections(2, 60, ""), lossySections(100, 0, "events.dead")
 	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
@@ -320,39 +231,14 @@ func TestRollbackOfAFailedEditIsNoEdit(t *testing.T) {
 	})
 }
 
-func TestRestoringARemovedSectionIsNoEdit(t *testing.T) {
-	t.Parallel()
-	sections, none := lossySections(2, 60, ""), QueueSection("other")
-	for _, restart := range []bool{false, true} {
-		Simulated(t, fmt.Sprint("restart: ", restart), func(t *Simulation) {
-			r := Standalone(t, StoreSection(t), sections)
-			Start(r)
-			rig := &sectionRig{host: r, access: r}
-			rig.raiseLimits(t)
-			rig.fill()
-			r.ReplaceSection(sections, none)
-			r.ReloadWithFailure("the topic is kept")
-			if restart {
-				r.Process.Terminate(t)
-				Start(r)
-			}
-			r.ReplaceSection(none, sections)
-			r.Reload()
-			rig.expectNoLoss()
-		})
-	}
-}
-
-func TestReloadWarnsIfItDropsMessagesOrUndoesARequest(t *testing.T) {
+func TestReloadWarnsIfItUndoesARequest(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		r := Standalone(t, StoreSection(t), lossySections(10, 0, ""))
 		Start(r)
-		r.Publish("ring", Numbers(0, 5)...)
 		r.Agent(t).Change("topic", "news", "maxCount", int64(7))
 		r.ReplaceSection(lossySections(10, 0, ""), lossySections(2, 60, ""))
 		r.Reload()
-		r.AwaitLog("maxCount is 10 in the store and 2 in the file. The file is applied, which drops the oldest messages")
 		r.AwaitLog("maxCount is 7 in the store and 0 in the file")
 	})
 }
@@ -365,13 +251,13 @@ func TestNewSectionDropsNoMessagesOfItsQueue(t *testing.T) {
 		r.host.Agent(t).MustCreate("topic", "news", nil)
 		r.fill()
 		r.edit(other, lossySections(2, 60, ""))
-		r.host.AwaitLog("The stored value is kept")
+		r.host.AwaitLog("keeps its former value")
 		r.retry()
 		r.expectNoLoss()
 	})
 }
 
-func TestSectionThatReturnsWithOtherLimitsIsNew(t *testing.T) {
+func TestSectionThatReturnsWithOtherLimitsDropsNoMessages(t *testing.T) {
 	t.Parallel()
 	before, other := lossySections(100, 3600, ""), QueueSection("other")
 	for _, recreated := range []bool{false, true} {
@@ -390,58 +276,12 @@ func TestSectionThatReturnsWithOtherLimitsIsNew(t *testing.T) {
 					r.edit(before, other)
 				}
 				r.edit(other, lossySections(2, 60, ""))
-				r.host.AwaitLog("The stored value is kept")
+				r.host.AwaitLog("keeps its former value")
 				r.retry()
 				r.expectNoLoss()
 			})
 		})
 	}
-}
-
-func TestEditOfASectionThatHasReturnedIsApplied(t *testing.T) {
-	t.Parallel()
-	before, other := lossySections(100, 0, ""), QueueSection("other")
-	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
-		r.fill()
-		r.edit(before, other)
-		r.edit(other, before)
-		r.edit(before, lossySections(2, 60, ""))
-		r.access.ExpectQueued("ring", Numbers(3, 5)...)
-		time.Sleep(afterExpiry - Patience)
-		r.host.Agent(t).Await("topic", "news", Attributes{"subscriptionCount": 0})
-	})
-}
-
-func TestSectionOfAnotherTypeIsNew(t *testing.T) {
-	t.Parallel()
-	forEachWayToApply(t, QueueSection("news"), func(t *Simulation, r *sectionRig) {
-		r.host.Agent(t).Must("DELETE", "queue", "news", nil)
-		r.host.Agent(t).MustCreate("queue", "ring", nil)
-		r.host.Agent(t).MustCreate("topic", "news", nil)
-		r.fill()
-		r.edit(QueueSection("news"), lossySections(2, 60, ""))
-		r.expectNoLoss()
-	})
-}
-
-func TestSectionIsNewIfItsBrokerHasReturnedWithoutIt(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		store, none, before := StoreSection(t), "# no broker\n", lossySections(100, 3600, "")
-		r := Standalone(t, store+before)
-		Start(r)
-		rig := &sectionRig{host: r, access: r}
-		rig.fill()
-		r.Process.Terminate(t)
-		r.ReplaceSection(store+before, none)
-		Start(r)
-		r.ReplaceSection(none, store)
-		r.Reload()
-		r.Process.Terminate(t)
-		r.ReplaceSection(store, store+lossySections(2, 60, ""))
-		Start(r)
-		rig.expectNoLoss()
-	})
 }
 
 func TestEditIsAppliedAfterAReloadHasReopenedItsBroker(t *testing.T) {
@@ -453,9 +293,9 @@ func TestEditIsAppliedAfterAReloadHasReopenedItsBroker(t *testing.T) {
 		r.Agent(t).Must("DELETE", "broker", "broker", nil)
 		r.Sections = append(r.Sections, QueueSection("other"))
 		r.Reload()
-		r.Publish("ring", Numbers(0, 5)...)
 		r.ReplaceSection(before, lossySections(2, 0, ""))
 		r.Reload()
+		r.Publish("ring", Numbers(0, 5)...)
 		r.ExpectQueued("ring", Numbers(3, 5)...)
 	})
 }

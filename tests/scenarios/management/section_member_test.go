@@ -1,8 +1,6 @@
 package management
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -25,174 +23,6 @@ func reloadEach(before, after string, members ...*Router) {
 	}
 }
 
-func TestSectionIsNewAfterALeaderWithoutIt(t *testing.T) {
-	t.Parallel()
-	high, low, none := lossySections(100, 3600, ""), lossySections(2, 60, ""), QueueSection("other")
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		c, access := StartClusterAndAccess(t, high)
-		first := c.AwaitLeader()
-		late, third := c.Followers(first)[0], c.Followers(first)[1]
-		rig := &sectionRig{host: first, access: access}
-		rig.fill()
-		reloadEach(high, none, third, first)
-		c.MakeLeader(late)
-		c.MakeLeader(first)
-		reloadEach(high, low, late)
-		c.MakeLeader(late)
-		rig.expectNoLoss()
-	})
-}
-
-func TestLateReloadIsNoEditAfterALeaderWithoutTheSection(t *testing.T) {
-	t.Parallel()
-	high, low, none := lossySections(50, 3600, ""), lossySections(2, 60, ""), QueueSection("other")
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		c, access := StartClusterAndAccess(t, none)
-		first := c.AwaitLeader()
-		late, without := c.Followers(first)[0], c.Followers(first)[1]
-		reloadEach(none, high, late, first)
-		reloadEach(high, low, first)
-		rig := &sectionRig{host: first, access: access}
-		rig.raiseLimits(t)
-		rig.fill()
-		c.MakeLeader(without)
-		late.Process.Terminate(t)
-		Start(late)
-		c.MakeLeader(late)
-		reloadEach(high, low, late)
-		rig.expectNoLoss()
-	})
-}
-
-func TestLateReloadOfAReturnToFormerLimitsIsNoEdit(t *testing.T) {
-	t.Parallel()
-	high, low := lossySections(50, 3600, ""), lossySections(2, 60, "")
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		c, access := StartClusterAndAccess(t, low)
-		first := c.AwaitLeader()
-		next, late := c.Followers(first)[0], c.Followers(first)[1]
-		reloadEach(low, high, next, late, first)
-		reloadEach(high, low, next)
-		c.MakeLeader(next)
-		rig := &sectionRig{host: next, access: access}
-		rig.raiseLimits(t)
-		rig.fill()
-		c.MakeLeader(late)
-		reloadEach(high, low, late)
-		late.AwaitLog("To use the file's value, run")
-		rig.expectNoLoss()
-	})
-}
-
-func TestClusterRemembersAValueThatItHasReturnedTo(t *testing.T) {
-	t.Parallel()
-	limit := func(maxCount int) string { return lossySections(maxCount, 0, "") }
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		c, access := StartClusterAndAccess(t, limit(2))
-		first := c.AwaitLeader()
-		late, previous := c.Follower(first), 2
-		for _, maxCount := range []int{11, 12, 13, 14, 15, 16, 17, 18, 2, 100} {
-			reloadEach(limit(previous), limit(maxCount), first)
-			previous = maxCount
-		}
-		rig := &sectionRig{host: first, access: access}
-		rig.fill()
-		late.Process.Terminate(t)
-		Start(late)
-		c.MakeLeader(late)
-		rig.expectNoLoss()
-	})
-}
-
-func TestClusterRemembersAFirstSectionThatItDidNotApply(t *testing.T) {
-	t.Parallel()
-	none, low, high := "# no sections\n", lossySections(2, 60, ""), lossySections(100, 3600, "")
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		c, access := StartClusterAndAccess(t, none)
-		first := c.AwaitLeader()
-		next, late := c.Followers(first)[0], c.Followers(first)[1]
-		first.Agent(t).MustCreate("queue", "ring", nil)
-		first.Agent(t).MustCreate("topic", "news", nil)
-		rig := &sectionRig{host: first, access: access}
-		rig.fill()
-		reloadEach(none, low, late, next)
-		c.MakeLeader(next)
-		reloadEach(low, high, next)
-		late.Process.Terminate(t)
-		Start(late)
-		c.MakeLeader(late)
-		rig.expectNoLoss()
-	})
-}
-
-func TestClusterRemembersAnOutdatedEditThatItDidNotApply(t *testing.T) {
-	t.Parallel()
-	old, low, high := lossySections(50, 1800, ""), lossySections(2, 60, ""), lossySections(100, 3600, "")
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		c, access := StartClusterAndAccess(t, old)
-		first := c.AwaitLeader()
-		late := c.Follower(first)
-		rig := &sectionRig{host: first, access: access}
-		rig.fill()
-		reloadEach(old, low, late)
-		reloadEach(old, high, first)
-		c.MakeLeader(late)
-		c.MakeLeader(first)
-		late.Process.Terminate(t)
-		Start(late)
-		c.MakeLeader(late)
-		rig.expectNoLoss()
-		late.AwaitLog("To use the file's value, run")
-	})
-}
-
-// forgetHistory gives the leader's store a record of applied sections as release 0.2.0 writes it.
-func forgetHistory(t *Simulation, leader *Router) {
-	var record struct {
-		Digests map[string]string `json:"digests"`
-		ReadAt  int64             `json:"readAt"`
-	}
-	b := leader.Process.(*SimProcess).Broker("broker")
-	errRead := json.Unmarshal([]byte(b.AppliedSections()), &record)
-	text, errWrite := json.Marshal(record)
-	if err := errors.Join(errRead, errWrite, b.SetAppliedSections(string(text))); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestUpgradeWithAMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
-	t.Parallel()
-	run := func(t *Simulation, lead func(c *Cluster, first, late, third *Router)) {
-		old, edited := lossySections(2, 60, ""), lossySections(3, 70, "")
-		c, access := StartClusterAndAccess(t, old)
-		first := c.AwaitLeader()
-		late, third := c.Followers(first)[0], c.Followers(first)[1]
-		reloadEach(old, edited, third, first)
-		rig := &sectionRig{host: first, access: access}
-		rig.raiseLimits(t)
-		rig.fill()
-		forgetHistory(t, first)
-		late.Process.Terminate(t)
-		Start(late)
-		lead(c, first, late, third)
-		rig.expectNoLoss()
-	}
-	Simulated(t, "it is the second leader", func(t *Simulation) {
-		run(t, func(c *Cluster, _, late, third *Router) {
-			c.MakeLeader(third)
-			c.MakeLeader(late)
-		})
-	})
-	Simulated(t, "it is the first leader", func(t *Simulation) {
-		run(t, func(c *Cluster, first, late, _ *Router) {
-			c.MakeLeader(late)
-			first.Process.Terminate(t)
-			Start(first)
-			c.MakeLeader(first)
-		})
-	})
-}
-
 func TestNewLeaderAppliesAnEditInAClusterThatStartedWithoutSections(t *testing.T) {
 	t.Parallel()
 	none, high, low := "# no sections\n", lossySections(100, 3600, ""), lossySections(2, 60, "")
@@ -201,9 +31,10 @@ func TestNewLeaderAppliesAnEditInAClusterThatStartedWithoutSections(t *testing.T
 		first := c.AwaitLeader()
 		next := c.Follower(first)
 		reloadEach(none, high, next, first)
-		access.Publish("ring", Numbers(0, 5)...)
 		reloadEach(high, low, next)
 		c.MakeLeader(next)
+		next.Agent(t).Await("queue", "ring", Attributes{"maxCount": 2})
+		access.Publish("ring", Numbers(0, 5)...)
 		access.ExpectQueued("ring", Numbers(3, 5)...)
 	})
 }

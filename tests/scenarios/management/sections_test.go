@@ -81,8 +81,8 @@ func TestFailedRemovalEndsWithTheTopic(t *testing.T) {
 		Start(r)
 		r.Publish("events.eu", "old")
 		r.ReplaceSection(audit, "")
-		r.ReloadWithFailure("it has messages, so it is kept")
-		r.Agent(t).Must("DELETE", "topic", "events.eu", nil)
+		r.ReloadWithFailure("has 1 message, so the subscription is kept")
+		r.Agent(t).Must("DELETE", "topic", "events.eu", Attributes{"ifEmpty": false})
 		r.Agent(t).MustCreate("subscription", "events.eu::audit", nil)
 		r.Reload()
 		r.Publish("events.eu", "new")
@@ -100,8 +100,9 @@ func TestBrokerIsKeptForItsDeclaredSubscription(t *testing.T) {
 		for _, s := range sections {
 			r.ReplaceSection(s, "")
 		}
-		r.ReloadWithFailure("it is kept for its subscription 'events.eu::audit'")
+		r.ReloadWithFailure("it is kept until its subscription 'events.eu::audit' is deleted")
 		r.ExpectQueued("events.eu::audit", "unread")
+		r.AwaitAbsence("broker", "broker")
 	})
 }
 
@@ -150,7 +151,7 @@ func TestRequestEndsTheRetriesOfAFailedEdit(t *testing.T) {
 	t.Parallel()
 	ring := Section("queue", Attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2})
 	edited := Section("queue", Attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}) + deadAuditSection
-	run := func(t *Simulation, members []*Router, leader, access *Router, warning string, restart func() *Router) {
+	run := func(t *Simulation, members []*Router, leader, access *Router, restart func() *Router) {
 		for _, r := range members {
 			r.ReplaceSection(ring, edited)
 			if r != leader {
@@ -162,19 +163,19 @@ func TestRequestEndsTheRetriesOfAFailedEdit(t *testing.T) {
 		leader.Agent(t).Must("DELETE", "topic", "events.other", nil)
 		access.Publish("q", Numbers(0, 5)...)
 		next := restart()
-		next.AwaitLog(warning)
+		next.AwaitLog("The store is kept")
 		next.Reload()
 		access.ExpectQueued("q", Numbers(0, 5)...)
 	}
 	Simulated(t, "failover", func(t *Simulation) {
 		c, access := startFullTemplate(t, ring)
-		run(t, c.Members, c.AwaitLeader(), access, "The store is kept", c.FailOver)
+		run(t, c.Members, c.AwaitLeader(), access, c.FailOver)
 	})
 	Simulated(t, "restart", func(t *Simulation) {
 		r := Standalone(t, StoreSection(t), Section("topicTemplate", Attributes{"prefix": "events", "maxTopics": 1}), ring)
 		Start(r)
 		r.Connect(t).Receiver("events.other").ExpectAttached()
-		run(t, []*Router{r}, r, r, "The stored value is kept", func() *Router {
+		run(t, []*Router{r}, r, r, func() *Router {
 			r.Process.Kill()
 			Start(r)
 			return r
@@ -253,12 +254,13 @@ func TestReloadDoesNotRetryWhatAnotherLeaderHasApplied(t *testing.T) {
 func TestReloadAtTheNextLeaderAppliesANewSectionThatIsNotRetried(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		c, access := startFullTemplate(t, Section("queueTemplate", Attributes{"prefix": "prices", "lifetimePolicy": "delete-on-no-links-or-messages"}))
+		c, access := startFullTemplate(t, Section("queueTemplate", Attributes{"prefix": "prices"}))
 		access.Publish("prices.eu", "kept")
 		leader := c.AwaitLeader()
 		c.ReloadLeaderLast(leader, func(r *Router) {
 			r.Sections = append(r.Sections, Section("queue", Attributes{"name": "prices.eu", "lastValueKey": "k", "deadLetterAddress": "events.dead"}), deadAuditSection)
 		})
+		leader.Agent(t).ChangeQueue("prices.eu", "waypoint", true)
 		leader.Agent(t).Must("DELETE", "topic", "events.other", nil)
 		next := c.FailOver()
 		next.AwaitLog("since the section failed: reload to apply it")

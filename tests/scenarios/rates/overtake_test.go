@@ -300,7 +300,7 @@ func TestCommitAtALimitedEdgeRouter(t *testing.T) {
 			if time.Sleep(100 * time.Millisecond); strings.HasSuffix(commit, "left") {
 				c.Conn.Cut()
 			}
-			r.far.Agent(t).Must("DELETE", "queue", "routed.b", nil)
+			r.far.Agent(t).Must("DELETE", "queue", "routed.b", Attributes{"ifEmpty": false})
 			if time.Sleep(20 * time.Second); strings.HasSuffix(commit, "left") {
 				if links := r.Query(t, "router.link", "linkName"); strings.Contains(fmt.Sprint(links), c.Name) {
 					t.Errorf("the link to the coordinator remains: %v", links)

@@ -33,7 +33,7 @@ func TestRemovedSubscriptionWithMessagesStays(t *testing.T) {
 		hub, shop := startShop(t, "topic { name: t; routers: shop1 }", "subscription { topic: t; name: s; routers: shop1 }")
 		shop.Publish("t", "kept")
 		hub.PublishShared(2)
-		awaitProblem(shop, problem.ReloadFailed, "t::s")
+		awaitProblem(shop, problem.ReloadFailed, "have 1 message, so the topic is kept with its subscriptions")
 		shop.ExpectQueued("t::s", "kept")
 	})
 }
@@ -350,8 +350,8 @@ func TestDryRunNamesTheEffectOnMessages(t *testing.T) {
 		hub.WriteShared(2, ring("Hub", 2), "topic { name: t; routers: Hub }")
 		r, err := hub.Process.(*SimProcess).DryRun()
 		got := fmt.Sprint(r.Done, r.Pending, r.Failed, err)
-		for _, want := range []string{"broker/ring changed, which drops the oldest messages", "received its 5 messages", "t::s: the subscription would be kept",
-			"broker/used: the topic would be kept", "broker/unused deleted"} {
+		for _, want := range []string{"maxCount would drop 3 messages", `"sales" has 5 messages, so the queue is kept`, `"t::s" has 5 messages, so the subscription is kept`,
+			`"used" has the durable subscription`, "broker/unused deleted"} {
 			if !strings.Contains(got, want) {
 				t.Errorf("the dry run gives %s, want %q", got, want)
 			}
@@ -361,6 +361,6 @@ func TestDryRunNamesTheEffectOnMessages(t *testing.T) {
 		hub.Publish("sales", "still open")
 		hub.ReloadWithFailure(`the topic "used" has the durable subscription`)
 		hub.AwaitAbsence("topic", "unused")
-		expectQueue(hub, "ring", Attributes{"maxCount": 2})
+		expectQueue(hub, "ring", Attributes{"maxCount": 100, "msgDepth": 5})
 	})
 }

@@ -87,7 +87,7 @@ func TestLateTopicDoesNotWaitForADeletedSubscription(t *testing.T) {
 					heal = t.CutOff(p.Second)
 					time.Sleep(time.Minute)
 				}
-				p.First.Agent(t).Must("DELETE", "subscription", ArchiveOf(source), nil)
+				p.First.Agent(t).Must("DELETE", "subscription", ArchiveOf(source), Attributes{"ifEmpty": false})
 				heal()
 				p.Second.Connect(t).Sender(Anonymous, "events.eu").Put(Durable("after"))
 			})

@@ -34,11 +34,9 @@ func TestSubscriptionSectionFollowsTheFile(t *testing.T) {
 
 		home.ReplaceSection(selective, "")
 		home.ReplaceSection(topic, "")
-		home.ReloadWithFailure("it has messages, so it is kept")
+		home.ReloadWithFailure("have 2 messages, so the topic is kept")
 		site.ExpectQueued("news::billing", "before", "1")
-		waiting := site.Connect(t).Receiver("news::billing")
-		home.Reload()
-		waiting.ExpectDetach(amqp.ErrCondResourceDeleted)
+		home.AwaitAbsence("topic", "news")
 		site.ExpectOrdinary("news")
 	})
 }
@@ -370,7 +368,7 @@ func TestReloadKeepsEveryKindOfTargetOfATemplatesTopic(t *testing.T) {
 	}
 }
 
-func TestReloadKeepsOnlyTheSubscriptionThatIsATarget(t *testing.T) {
+func TestReloadKeepsATopicWhoseSubscriptionIsATarget(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		before := Section("topicTemplate", Attributes{"prefix": "events", "deadLetterAddress": "dead::keep"}) + TopicSection("dead") +
@@ -379,10 +377,10 @@ func TestReloadKeepsOnlyTheSubscriptionThatIsATarget(t *testing.T) {
 		Start(r)
 		l := r.Connect(t).Receiver("events.eu", DurableSubscriber("s"))
 		r.RemoveSection(before)
-		r.AwaitAbsence("queue", "dead::other")
 		r.Publish("events.eu", "poison")
 		l.Fetch("poison").Settle(StateRejected)
 		r.ExpectQueued("dead::keep", "poison")
+		r.Agent(t).Await("queue", "dead::other", Attributes{"msgDepth": 0})
 	})
 }
 

@@ -99,7 +99,7 @@ func TestReloadKeepsADeclaredSubscriptionUntilItsPublishesHaveMoved(t *testing.T
 		time.Sleep(5 * time.Second)
 		a.ReplaceSection(declared, "")
 		a.Reload()
-		a.AwaitLog("declares it too and its topic's publishes go to this broker")
+		a.AwaitLog("declares it too, and its topic's publishes go to this broker")
 		b.Publish("events.eu", "before")
 		b.ExpectQueued(audit, "before")
 		a.RemoveSection(EventsTemplate)

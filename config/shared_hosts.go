@@ -1,0 +1,71 @@
+package config
+
+import (
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+)
+
+// This file finds the other routers to which a shared text gives a queue, topic or subscription.
+
+// A NameHosts has the routers of each queue, topic and subscription of a shared text.
+type NameHosts struct {
+	fixed    map[string][]*sharedSection // by name
+	variable map[string][]*sharedSection // those with ${router}, by their name with idMark in its place
+}
+
+// idMark stands for a router's id in a name.
+const idMark = "ROUTER0ID0MARK"
+
+// NameHosts reads the names of t, which may be nil.
+func (t *SharedText) NameHosts() NameHosts {
+	h := NameHosts{map[string][]*sharedSection{}, map[string][]*sharedSection{}}
+	if t == nil {
+		return h
+	}
+	l := &loader{config: &Config{}}
+	for _, s := range l.readSharedSections(t) {
+		entities, _ := l.sharedEntities(t.Name, s, idMark, map[string]bool{})
+		for _, e := range entities {
+			if !e.HasBroker() || e.IsTemplate() {
+				continue
+			}
+			name, index := address.Plain(e.Str("name")), h.fixed
+			if strings.Contains(name, idMark) {
+				index = h.variable
+			}
+			index[name] = append(index[name], s)
+		}
+	}
+	return h
+}
+
+// Of returns the routers that have a name, as ids and id patterns.
+func (h NameHosts) Of(name string) (routers RouterSet) {
+	name = address.Plain(name)
+	for _, s := range h.fixed[name] {
+		routers = append(routers, s.routers...)
+	}
+	for form, sections := range h.variable {
+		start, marks := strings.Index(form, idMark), strings.Count(form, idMark)
+		length := len(idMark) + (len(name)-len(form))/marks
+		if length <= 0 || start+length > len(name) {
+			continue
+		}
+		id := name[start : start+length]
+		if strings.ReplaceAll(form, idMark, id) == name && slices.ContainsFunc(sections, func(s *sharedSection) bool { return s.selects(id) }) {
+			routers = append(routers, id)
+		}
+	}
+	slices.Sort(routers)
+	return slices.Compact(routers)
+}
+
+// A RouterSet is a list of router ids, in which * stands for any text.
+type RouterSet []string
+
+// Has reports whether the set selects the router with this id.
+func (s RouterSet) Has(id string) bool {
+	return slices.ContainsFunc(s, func(pattern string) bool { return matchesID(pattern, id) })
+}

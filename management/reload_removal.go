@@ -1,0 +1,234 @@
+package management
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/broker"
+	"qdrouter/config"
+	"qdrouter/management/internal/sections"
+)
+
+// A queue, topic or subscription that has left the file stays in service while it has messages or
+// consumers, or has not reached the router to which the shared file now gives it (MG 9.3).
+
+// A removal is a section that has left the file. The subscriptions that have left it with their
+// topic are part of the topic's removal.
+type removal struct {
+	change
+	subscriptions []change
+	awaited       map[string]config.RouterSet // by name, the other routers to which the shared file gives it
+	isReplaced    bool                        // the file gives the name to another broker of this router, or to an external one
+}
+
+// parts returns the changes of a removal, with the topic last.
+func (rm *removal) parts() []change { return append(slices.Clone(rm.subscriptions), rm.change) }
+
+// groupRemovals returns the removals of changes by their sections. The subscriptions of a removed
+// topic have none of their own.
+func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config.Entity]*removal {
+	removals, topics := map[*config.Entity]*removal{}, map[[2]string]*removal{}
+	for _, c := range changes {
+		if c.after == nil {
+			removals[c.before] = &removal{change: c, awaited: map[string]config.RouterSet{}}
+			if c.kind.Name == "topic" && a.storedAs(c.before) != nil {
+				topics[[2]string{c.before.Str("broker"), address.Plain(c.before.Str("name"))}] = removals[c.before]
+			}
+		}
+	}
+	if len(removals) == 0 {
+		return nil
+	}
+	brokerOf, hosts := map[string]string{}, map[*config.SharedText]config.NameHosts{}
+	for _, e := range sections.Listed(file) {
+		brokerOf[e.Str("name")] = e.Str("broker")
+	}
+	linkedTo := map[string]string{} // by address, the container to which an autoLink sends its messages
+	for _, e := range file.Of("router.config.autoLink") {
+		if e.Str("direction") == "out" && !e.Bool("fallback") {
+			linkedTo[address.Plain(e.Str("address"))] = e.Str("containerId")
+		}
+	}
+	for _, c := range changes {
+		if c.after != nil || !sections.IsListed(c.kind.Name) {
+			continue
+		}
+		rm, owner, name := removals[c.before], c.before.Str("broker"), c.before.Str("name")
+		other, isInFile := brokerOf[name]
+		target, isLinked := linkedTo[address.Plain(name)]
+		rm.isReplaced = (isInFile && other != owner) || (isLinked && target != owner && c.before.Bool("waypoint"))
+		if topic := topics[[2]string{owner, c.before.Str("topic")}]; topic != nil {
+			delete(removals, c.before)
+			rm, topic.subscriptions = topic, append(topic.subscriptions, c)
+		}
+		text := file.SharedTextOf(owner)
+		if _, isRead := hosts[text]; !isRead {
+			hosts[text] = text.NameHosts()
+		}
+		if routers := hosts[text].Of(name); len(routers) > 0 && !isInFile {
+			rm.awaited[name] = routers
+		}
+	}
+	return removals
+}
+
+// storedAs returns the queue, topic or subscription of a section, or nil. A section that was
+// skipped has not created what has its name.
+func (a *Agent) storedAs(e *config.Entity) *queueRow {
+	if b := a.server.Broker(e.Str("broker")); b != nil {
+		if info, ok := b.Queue(e.Str("name")); ok && sections.TypeOf(&info.Definition) == e.Type.Name {
+			return &queueRow{broker: e.Str("broker"), QueueInfo: info}
+		}
+	}
+	return nil
+}
+
+// otherHosts returns the routers whose brokers, other than the given one of this router, list a name and are online.
+func (a *Agent) otherHosts(broker, name string) (routers []string) {
+	for _, at := range a.core.LocateName(address.Plain(name)) {
+		if at.Listed && at.Online && !a.isHostOf(broker, at.Host) {
+			routers = append(routers, routerOf(at))
+		}
+	}
+	return routers
+}
+
+// A verdict says what can be done now about a removal. Without keptFor and drains, it can be completed.
+type verdict struct {
+	queue      *queueRow // nil = the broker has nothing to remove
+	retirement broker.Retirement
+	keptFor    error // what still depends on the name
+	isMoving   bool  // the name is kept for another router
+	drains     bool  // another broker takes the new messages, so the queue only has to deliver its own
+}
+
+// judge decides a removal, for a reload and for its dry run.
+func (a *Agent) judge(rm *removal) (v verdict) {
+	if v.queue = a.storedAs(rm.before); v.queue == nil {
+		return v
+	}
+	owner, name := v.queue.broker, v.queue.Definition.Name
+	hasSuccessor := rm.isReplaced || (v.queue.Definition.Waypoint && len(a.otherHosts(owner, name)) > 0)
+	v.retirement = broker.Retirement{Name: name, HasSuccessor: hasSuccessor}
+	for _, c := range rm.parts() {
+		part := c.before.Str("name")
+		if routers := rm.awaited[part]; routers != nil && v.queue.Definition.Waypoint && !slices.ContainsFunc(a.otherHosts(owner, part), routers.Has) {
+			v.isMoving = true
+			v.keptFor = fmt.Errorf("the shared file gives the %s %q to %s, where it has not arrived", c.kind.Name, part, strings.Join(routers, ", "))
+			return v
+		}
+		v.retirement.Subscriptions = append(v.retirement.Subscriptions, part)
+	}
+	if rm.kind.Name == "subscription" {
+		if other := a.core.BypassedWithout(owner, name); other != "" {
+			v.keptFor = fmt.Errorf("%v declares it too, and its topic's publishes go to this broker", other)
+			return v
+		}
+	}
+	v.keptFor = a.server.Broker(owner).CheckRetirement(v.retirement)
+	switch _, hasMessages := errors.AsType[*broker.LossError](v.keptFor); {
+	case rm.kind.Name != "queue":
+	case hasMessages && hasSuccessor:
+		v.keptFor, v.drains = nil, true
+	case v.keptFor == nil && !hasSuccessor && v.queue.Definition.Forward.To == "" && a.countConsumers(v.queue) > 0: // at routers of Qpid Dispatch, which the broker does not see
+		v.keptFor = fmt.Errorf("the queue %q has consumers", name)
+	}
+	return v
+}
+
+// describeKept says why a removal waits.
+func (a *Agent) describeKept(rm *removal, v verdict) string {
+	kept := "the " + rm.kind.Name + " is kept"
+	if len(rm.subscriptions) > 0 {
+		kept += " with its subscriptions"
+	}
+	return fmt.Sprintf("%s: %s, so %s until that changes. To delete it now, run %s", rm.key, oneLine(v.keptFor), kept, a.suggest("delete", rm.kind.Name, rm.key))
+}
+
+// reportRemoval adds a verdict to the result of a reload or dry run. A queue that is kept ends with
+// its backlog and its consumers, and a move ends when the other router has the text. Anything else
+// that is kept usually needs the operator, so it counts as a failure.
+func (a *Agent) reportRemoval(r *Reload, rm *removal, v verdict) {
+	switch {
+	case v.queue == nil:
+	case v.drains:
+		r.Pending = append(r.Pending, fmt.Sprintf("queue %s is draining, and is deleted once consumers have received its %d messages", rm.key, v.queue.Count))
+	case v.keptFor == nil:
+		r.addDone(rm.parts()...)
+	case v.isMoving || rm.kind.Name == "queue":
+		r.Pending = append(r.Pending, a.describeKept(rm, v))
+	default:
+		r.Failed = append(r.Failed, a.describeKept(rm, v))
+	}
+}
+
+// remove runs the removal of a queue, topic or subscription, and reports whether it is complete. If
+// something still depends on the name, retryWaiting tries again.
+func (a *Agent) remove(r *Reload, rm *removal) (removed bool) {
+	v, err := a.judge(rm), error(nil)
+	switch owner := rm.before.Str("broker"); {
+	case v.queue == nil, v.keptFor != nil:
+	case v.drains:
+		err = a.drainQueue(v.queue)
+	default:
+		err = a.server.Broker(owner).Retire(v.retirement)
+		for _, c := range rm.parts() {
+			a.followBroker(owner, c.before.Str("name"))
+		}
+		_, isLoss := errors.AsType[*broker.LossError](err)
+		if _, isInUse := errors.AsType[*broker.InUseError](err); isLoss || isInUse { // since the verdict
+			v.keptFor, err = err, nil
+		}
+	}
+	if err != nil {
+		a.failRemoval(r, rm, err)
+		return false
+	}
+	a.reportRemoval(r, rm, v)
+	if v.keptFor != nil {
+		a.keepSubscriptions(rm)
+		a.listUnapplied(rm.change, a.describeKept(rm, v))
+		a.entities.waiting.removals[rm.key] = rm
+		a.watchWaiting()
+		return false
+	}
+	for _, c := range rm.parts() {
+		a.forgetRemoval(c.key)
+	}
+	return true
+}
+
+// failRemoval records a removal that only the next reload tries again.
+func (a *Agent) failRemoval(r *Reload, rm *removal, err error) {
+	a.keepSubscriptions(rm)
+	a.reportFailure(r, rm.change, err)
+}
+
+// keepSubscriptions has the next reload remove the subscriptions of a topic that is kept.
+func (a *Agent) keepSubscriptions(rm *removal) {
+	for _, c := range rm.subscriptions {
+		a.retryLater(c)
+	}
+}
+
+// removeReplication deletes the source or bridge of a section that the file no longer has, and
+// reports whether it is gone. That drops no messages, because queues and replicas keep theirs.
+func (a *Agent) removeReplication(r *Reload, c change) (removed bool) {
+	owner, name := c.before.Str("broker"), c.before.Str("name")
+	if !a.hasReplication(c.before) {
+		return true
+	}
+	if err := a.server.Broker(owner).Delete(name, false, false); err != nil {
+		a.restoreRoutes(owner, name)
+		a.reportFailure(r, c, err)
+		return false
+	}
+	a.deleteRoutes(c.key)
+	a.findings.resolve(c.key, noRoutes)
+	a.listOf(owner).outdated = true
+	r.addDone(c)
+	return true
+}

@@ -1,0 +1,169 @@
+package management
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/config"
+	"qdrouter/management/internal/sections"
+)
+
+// A file cannot consent to the loss of messages. Its changes that would cause one wait, and this
+// file completes them when they no longer do (MG 9.3).
+
+// waitingChanges are the changes of the running configuration that wait, by the keys of their
+// sections. A reload starts them again.
+type waitingChanges struct {
+	removals map[string]*removal
+	settings map[string]withheldSection
+	watched  bool // the goroutine of watchWaiting runs
+}
+
+// A withheldSection has a setting that would drop messages.
+type withheldSection struct {
+	section *config.Entity
+	stored  *queue.Definition // what was applied in its place
+}
+
+// retryInterval is the shortest time between two attempts to complete the waiting changes.
+const retryInterval = time.Second
+
+// applyWithoutLoss calls apply with a section. If the broker refuses settings that would drop
+// messages of q, it applies the others, and notApplied describes the refusal.
+func (a *Agent) applyWithoutLoss(e *config.Entity, q *queueRow, apply func(*config.Entity) error) (notApplied string, err error) {
+	var withheld []string
+	for safe := e; ; {
+		err = apply(safe)
+		loss, isLoss := errors.AsType[*broker.LossError](err)
+		if !isLoss || slices.Contains(withheld, loss.Settings[0]) {
+			return notApplied, err
+		}
+		for _, name := range loss.Settings {
+			safe = sections.WithAttribute(safe, name, sectionHost{a}.Value(&q.Definition, name))
+		}
+		withheld = append(withheld, loss.Settings...)
+		notApplied = a.describeWithheld(e, loss, withheld)
+	}
+}
+
+// describeWithheld says why attributes of a section are not applied, and how to apply them at once.
+func (a *Agent) describeWithheld(e *config.Entity, loss error, attributes []string) string {
+	command := a.suggest("update", e.Type.Name, sectionKey(e))
+	if d, err := a.definitionOf(e); err == nil {
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(attributes))) {
+			command = command.Words(fmt.Sprint(name, "=", sectionHost{a}.Value(d, name)))
+		}
+	}
+	return fmt.Sprintf("%s %s%s keeps its former value while %s. To accept that loss, run %s",
+		e.Type.Name, sectionKey(e), placeOf(e), oneLine(loss), command.Words("ifEmpty=no"))
+}
+
+// awaitLossless has retryWaiting apply a section that applyWithoutLoss has applied in part.
+func (a *Agent) awaitLossless(e *config.Entity) {
+	if q := a.storedAs(e); q != nil {
+		a.entities.waiting.settings[sectionKey(e)] = withheldSection{e, &q.Definition}
+		a.watchWaiting()
+	}
+}
+
+// watchWaiting starts a goroutine that calls retryWaiting until no change waits, unless one runs.
+// It polls, because a change may wait for messages, for consumers and for another router.
+func (a *Agent) watchWaiting() {
+	w := &a.entities.waiting
+	if w.watched {
+		return
+	}
+	w.watched = true
+	a.goroutines.Go(func() {
+		for pause, watched := retryInterval, true; watched; {
+			select {
+			case <-a.stop:
+				return
+			case <-time.After(pause):
+			}
+			a.lock()
+			start := time.Now()
+			if !a.reloading {
+				a.mu.unwatch()
+				a.retryWaiting()
+			}
+			pause = max(retryInterval, 20*time.Since(start)) // thousands of changes must not keep the agent busy
+			watched = len(w.removals)+len(w.settings) > 0
+			w.watched = watched
+			a.unlock()
+		}
+	})
+}
+
+// retryWaiting completes the waiting changes on which nothing depends any more.
+func (a *Agent) retryWaiting() {
+	w, plans := &a.entities.waiting, a.newReloadPlans(a.currentConfig)
+	var r Reload
+	var done []change
+	for _, key := range slices.Sorted(maps.Keys(w.settings)) {
+		if e := w.settings[key].section; a.retrySetting(w.settings[key]) {
+			done = append(done, change{a.kindOf(e.Type.Name), key, e, e})
+			r.addDone(done[len(done)-1])
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(w.removals)) {
+		rm := w.removals[key]
+		if !a.findings.has(findingKey{sectionNotRemoved, key}) || !a.isInService(rm.before.Str("broker")) { // a request or another leader has taken over
+			delete(w.removals, key)
+		} else if a.judge(rm).keptFor == nil {
+			delete(w.removals, key)
+			if a.remove(&r, rm) {
+				done = append(done, rm.parts()...)
+			}
+		}
+	}
+	if len(done) > 0 {
+		a.recordChanges(plans, done, nil, nil)
+		a.updateLists()
+	}
+	a.retryBrokerRemovals(&r)
+	for _, text := range slices.Concat(r.Done, r.Pending) {
+		a.infof("A change of the configuration has stopped waiting: %s", text)
+	}
+}
+
+// retrySetting applies a withheld section if that drops no messages any more, and reports whether
+// the section is in force. A request that has changed the queue since is the operator's later
+// decision, so it ends the retries.
+func (a *Agent) retrySetting(s withheldSection) (applied bool) {
+	e, key := s.section, sectionKey(s.section)
+	q := a.storedAs(e)
+	if q == nil || !a.isInService(q.broker) {
+		delete(a.entities.waiting.settings, key)
+		return false
+	}
+	isUnchanged := sections.Difference(sectionHost{a}, s.stored, &q.Definition) == ""
+	if d, err := a.definitionOf(e); isUnchanged && err == nil && a.server.Broker(q.broker).CheckUpdate(d) != nil {
+		return false
+	}
+	delete(a.entities.waiting.settings, key)
+	if isUnchanged && len(a.applySections([]*config.Entity{e}, sectionSteps{e: {Section: e, Applies: true}})) > 0 {
+		return false
+	}
+	if q = a.storedAs(e); q == nil || !a.matchesSection(&q.Definition, e) {
+		return false
+	}
+	a.findings.resolve(key, sectionNotApplied)
+	delete(a.entities.unapplied, a.idOf(e))
+	return true
+}
+
+// retryBrokerRemovals removes the brokers that have left the file, and were kept only for their queues.
+func (a *Agent) retryBrokerRemovals(r *Reload) {
+	for _, c := range slices.Clone(a.entities.unremoved) {
+		if c.kind.Name == "broker" && a.keptSection(c.before.Str("name")) == nil {
+			a.forgetRemoval(c.key)
+			a.removeBrokers(r, []change{c})
+		}
+	}
+}
