@@ -64,6 +64,8 @@ func TestConsoleSubscriptionsAndDeadLetters(t *testing.T) {
 	c.clickRow("cheap")
 	c.waitFor("the panel within the phone's screen", `(r => r?.bottom > 0 && r.top < innerHeight)(document.querySelector("aside")?.getBoundingClientRect())`)
 	c.click("Delete…")
+	c.click("Delete the subscription")
+	c.check("consent")
 	c.confirm("Delete the subscription", "cheap", "the broker on router B", "1 message")
 	c.waitText("No topic has a subscription")
 

@@ -39,9 +39,13 @@ const isMap = (value) => typeof value === "object" && value !== null && !Array.i
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === "string" && value !== "" ? value : JSON.stringify(value));
 
-/** @param {{queue: import("./model.js").Queue, network: import("./model.js").Network}} props */
-export function Browser({ queue, network }) {
+/** @param {{queue: import("./model.js").Queue, network: import("./model.js").Network, searched: (selector: string) => void}} props */
+export function Browser({ queue, network, searched }) {
   const [selector, setSelector] = useState("");
+  useEffect(() => { // the queue's actions apply to the messages that are shown
+    searched(selector);
+    return () => searched("");
+  }, [selector]);
   const [report, setReport] = useState("");
   const status = useRef(/** @type {HTMLElement | null} */ (null));
   // The first position of each page up to the current one. A new array reloads the page.

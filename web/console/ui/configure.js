@@ -3,9 +3,10 @@
 import { html } from "htm/preact";
 import { useEffect, useState } from "preact/hooks";
 import * as api from "./api.js";
+import { DeleteAction } from "./delete.js";
 import { brokerLabel } from "./model.js";
 import { Panel, RouterChoice, Table, Verdict } from "./parts.js";
-import { Action } from "./widgets.js";
+import { Action, consentOf, isLoss, Refused, tickOnEnter } from "./widgets.js";
 
 const MAX_ROWS = 2000; // maxRows in manage.go
 
@@ -39,7 +40,7 @@ export function Configure({ store, at, go }) {
     ${rows?.length === MAX_ROWS && html`<p class="quiet">Showing only the first ${MAX_ROWS} entities. <code>qdmanage query</code> lists all.</p>`}
     ${tab && html`<p><a href=${"#" + tab}>Show the ${tab} of the whole network</a></p>`}
     ${mayCreate && html`<p><button class="primary" onclick=${() => go({ page: "configure", router, type, entity: "" })}>New ${type}</button></p>`}</div>
-    ${entity && html`<${Panel} of=${"entity " + at.entity}><${Form} key=${`${router} ${type} ${at.entity}`} shape=${shape} entity=${entity} router=${router} mayChange=${session.mayChange}
+    ${entity && html`<${Panel} of=${"entity " + at.entity}><${Form} key=${`${router} ${type} ${at.entity}`} shape=${shape} entity=${entity} network=${network} router=${router} mayChange=${session.mayChange}
       done=${() => (load(), go(tab && at.entity === "" ? { page: tab } : { page: "configure", router, type }))} cancel=${() => go({ page: "configure", router, type })} /><//>`}
   </section>`;
 }
@@ -55,7 +56,7 @@ const textOf = (value) => (value != null && typeof value === "object" ? JSON.str
 /** Which attribute the router's refusal is about, so that its field can be marked. */
 const blamed = (text, names) => names.filter((name) => new RegExp(`(^|[^\\w])${name}($|[^\\w])`).test(text)).sort((a, b) => b.length - a.length)[0];
 
-function Form({ shape, entity, router, mayChange, done, cancel }) {
+function Form({ shape, entity, network, router, mayChange, done, cancel }) {
   const type = shape.longName;
   const fresh = entity.identity == null;
   const [values, setValues] = useState({});
@@ -66,15 +67,16 @@ function Form({ shape, entity, router, mayChange, done, cancel }) {
   const asked = shape.attributes.filter(open).sort((a, b) => (b.name === "name") - (a.name === "name"));
   const common = asked.filter((a) => all || asked.length <= 8 || a.required || a.name in values || USUAL.has(a.name));
   const names = shape.attributes.map((a) => a.name);
-  const guilty = refusal && blamed(refusal, names);
+  const guilty = refusal && !isLoss(refusal) && blamed(refusal, names);
   const changed = Object.keys(values).length > 0;
 
   async function save(e) {
     e.preventDefault();
+    const consent = consentOf(new FormData(e.currentTarget));
     setRefusal("");
     const { name, ...attributes } = values;
     try {
-      const reply = await api.manage({ router, type, operation: fresh ? "CREATE" : "UPDATE", name: fresh ? name : undefined, identity: entity.identity, attributes: fresh ? attributes : values });
+      const reply = await api.manage({ router, type, operation: fresh ? "CREATE" : "UPDATE", name: fresh ? name : undefined, identity: entity.identity, attributes: fresh ? attributes : { ...values, ...consent } });
       if (reply?.warning) setWarning(reply.warning);
       else done();
     } catch (r) {
@@ -83,6 +85,12 @@ function Form({ shape, entity, router, mayChange, done, cancel }) {
       if (bad && !common.some((a) => a.name === bad)) setAll(true);
     }
   }
+  function change(name, value) {
+    if (isLoss(refusal)) setRefusal(""); // a consent is for the values that were refused
+    setValues((v) => (value === undefined ? without(v, name) : { ...v, [name]: value }));
+  }
+  const mayDelete = !fresh && mayChange && shape.operations.includes("DELETE");
+  const holdsMessages = ["queue", "topic", "subscription"].includes(shape.name);
   const remove = () => api.manage({ router, type, operation: "DELETE", identity: entity.identity }).then(done);
   const place = `${entity.broker ? `${brokerLabel(entity.broker)} on ` : ""}router ${router}`;
   if (warning) {
@@ -90,16 +98,17 @@ function Form({ shape, entity, router, mayChange, done, cancel }) {
       <${Verdict} state="busy"><span role="alert">The ${shape.name} was ${fresh ? "created" : "saved"}, but ${warning}.</span><//>
       <div class="actions"><button class="primary" onclick=${done}>Continue</button></div>`;
   }
-  return html`<form onsubmit=${save}>
+  return html`<form onsubmit=${save} onkeypress=${tickOnEnter}>
     <h2>${fresh ? `New ${shape.name}` : (entity.name ?? entity.identity)}</h2>
     <p class="quiet">${place}</p>
     ${common.map((a) => html`<${Field} key=${a.name} attribute=${a} value=${a.name in values ? values[a.name] : entity[a.name]} refusal=${guilty === a.name ? refusal : ""}
-      change=${(value) => setValues((v) => (value === undefined ? without(v, a.name) : { ...v, [a.name]: value }))} />`)}
+      change=${(value) => change(a.name, value)} />`)}
     ${common.length < asked.length && html`<p><button type="button" class="plain" onclick=${() => setAll(true)}>${asked.length - common.length} more settings</button></p>`}
-    ${refusal && !guilty && html`<${Verdict} state="bad"><span role="alert">${refusal}</span><//>`}
+    ${refusal && !guilty && html`<${Refused} text=${refusal} />`}
     <div class="actions">${asked.length > 0 && html`<button class="primary" disabled=${!changed}>${fresh ? "Create" : "Save"}</button> `}<button type="button" onclick=${cancel}>Close</button>
-    ${!fresh && mayChange && shape.operations.includes("DELETE") && html`<${Action} label="Delete" confirm=${`Delete the ${shape.name}`} danger work=${remove}>
-      <p>Delete ${shape.name} <b>${entity.name ?? entity.identity}</b> from <b>${place}</b>.${entity.msgDepth > 0 && " Its messages are permanently deleted too."}</p><//>`}</div>
+    ${mayDelete && holdsMessages && html`<${DeleteAction} target=${{ type: shape.name, name: entity.name, broker: entity.broker, router }} network=${network} done=${done} />`}
+    ${mayDelete && !holdsMessages && html`<${Action} label="Delete" confirm=${`Delete the ${shape.name}`} danger work=${remove}>
+      <p>Delete ${shape.name} <b>${entity.name ?? entity.identity}</b> from <b>${place}</b>.</p><//>`}</div>
     ${!fresh && html`<dl>${shape.attributes.filter((a) => !common.includes(a) && entity[a.name] != null && entity[a.name] !== "").map((a) => html`<dt title=${a.description}>${a.name}</dt><dd>${String(textOf(entity[a.name]))}</dd>`)}</dl>`}
   </form>`;
 }

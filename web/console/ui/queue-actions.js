@@ -2,8 +2,9 @@
 
 import { html } from "htm/preact";
 import * as api from "./api.js";
+import { DeleteAction } from "./delete.js";
 import { placeOf, plural } from "./model.js";
-import { Action } from "./widgets.js";
+import { Action, consentOf } from "./widgets.js";
 
 /** @import { Go, Network, Queue } from "./model.js" */
 
@@ -21,7 +22,11 @@ export const manageQueue = (queue, operation, attributes) => api.manage({ router
 /** The arguments that narrow an operation; without them it takes all messages. @param {FormData} form */
 const selectionOf = (form) => ({ selector: form.get("selector") || undefined, count: form.get("count") ? Number(form.get("count")) : undefined });
 
-const SelectionFields = () => html`<label>Only those that match this JMS selector <input name="selector" placeholder="all" /></label>
+/** @param {number | undefined} dropped the messages that a ring or last-value queue has dropped to take others */
+const describeDropped = (dropped) => (dropped ? ` That has dropped ${plural(dropped, "message")}.` : "");
+
+/** @param {{selector: string}} props the search that the page shows */
+const SelectionFields = ({ selector }) => html`<label>Only those that match this JMS selector <input name="selector" placeholder="all" defaultValue=${selector} /></label>
   <label>Number of messages, oldest first <input name="count" type="number" min="1" step="1" placeholder="all" /></label>`;
 
 /** The queues that a queue's messages can be moved to. @param {Queue} queue @param {Network} network */
@@ -39,13 +44,13 @@ export function MessageActions({ queue, network, position, fingerprint, origin, 
   const target = html`message <b>#${position}</b> of queue <b>${queue.name}</b> of <b>${placeOf(queue)}</b>`;
   const others = destinationsOf(queue, network);
   /** @param {string} operation @param {string} report @param {Record<string, unknown>} [more] */
-  const run = (operation, report, more) => manageQueue(queue, operation, { position, fingerprint, ...more }).then(() => done(report));
+  const run = (operation, report, more) => manageQueue(queue, operation, { position, fingerprint, ...more }).then((reply) => done(report + describeDropped(reply.dropped)));
   return html`<div class="actions">
-    ${origin && html`<${Action} label="Replay message" confirm="Replay the message" work=${() => run("REPLAY", `Replayed message #${position}.`)}>
+    ${origin && html`<${Action} label="Replay message" confirm="Replay the message" work=${(/** @type {FormData} */ form) => run("REPLAY", `Replayed message #${position}.`, consentOf(form))}>
       <p>Return ${target} to queue <b>${origin}</b>.</p>
     <//>`}
     <${Action} label="Move message" confirm="Move the message" disabled=${!others.length}
-      work=${(/** @type {FormData} */ form) => run("MOVE", `Moved message #${position} to ${form.get("to")}.`, { to: form.get("to") })}>
+      work=${(/** @type {FormData} */ form) => run("MOVE", `Moved message #${position} to ${form.get("to")}.`, { to: form.get("to"), ...consentOf(form) })}>
       <p>Move ${target} to another queue of that broker.</p>
       <${DestinationField} queues=${others} />
     <//>
@@ -55,8 +60,8 @@ export function MessageActions({ queue, network, position, fingerprint, origin, 
   </div>`;
 }
 
-/** @param {{queue: Queue, network: Network, go: Go}} props */
-export function QueueActions({ queue, network, go }) {
+/** @param {{queue: Queue, network: Network, selector: string, go: Go}} props selector is the search that the page shows */
+export function QueueActions({ queue, network, selector, go }) {
   const target = html`queue <b>${queue.name}</b> of <b>${placeOf(queue)}</b>`;
   const others = destinationsOf(queue, network);
 
@@ -67,18 +72,13 @@ export function QueueActions({ queue, network, go }) {
   }
   /** @param {FormData} form */
   async function move(form) {
-    const { moved } = await manageQueue(queue, "MOVE", { to: form.get("to"), ...selectionOf(form) });
-    return `Moved ${plural(moved, "message")} to ${form.get("to")}.`;
+    const { moved, dropped } = await manageQueue(queue, "MOVE", { to: form.get("to"), ...selectionOf(form), ...consentOf(form) });
+    return `Moved ${plural(moved, "message")} to ${form.get("to")}.${describeDropped(dropped)}`;
   }
   /** @param {FormData} form */
   async function replay(form) {
-    const { replayed, skipped, reason } = await manageQueue(queue, "REPLAY", { origin: form.get("origin") || undefined, ...selectionOf(form) });
-    return `Replayed ${plural(replayed, "message")}.${skipped ? ` Skipped ${plural(skipped, "message")}: ${reason}` : ""}`;
-  }
-  /** @param {FormData} form */
-  async function remove(form) {
-    await manageQueue(queue, "DELETE", { ifEmpty: form.has("ifEmpty"), ifUnused: form.has("ifUnused") });
-    go({ page: "queues" });
+    const { replayed, skipped, reason, dropped } = await manageQueue(queue, "REPLAY", { origin: form.get("origin") || undefined, ...selectionOf(form), ...consentOf(form) });
+    return `Replayed ${plural(replayed, "message")}.${describeDropped(dropped)}${skipped ? ` Skipped ${plural(skipped, "message")}: ${reason}` : ""}`;
   }
 
   return html`<h3>Actions</h3><div class="actions">
@@ -86,23 +86,19 @@ export function QueueActions({ queue, network, go }) {
       <${Action} label="Move" confirm="Move messages" work=${move} disabled=${!others.length}>
         <p>Move messages from ${target} to another queue of that broker.</p>
         <${DestinationField} queues=${others} />
-        <${SelectionFields} />
+        <${SelectionFields} selector=${selector} />
       <//>
       <${Action} label="Replay" confirm="Replay dead letters" work=${replay}>
         <p>Return the dead letters in ${target} to the queues that they came from.</p>
         <label>Only those from this queue <input name="origin" placeholder="any" /></label>
-        <${SelectionFields} />
+        <${SelectionFields} selector=${selector} />
       <//>
       <${Action} label="Purge" confirm="Purge messages" danger work=${purge}>
         <p>Permanently delete messages from ${target}. It has ${plural(queue.messages, "message")}.</p>
-        <${SelectionFields} />
+        <${SelectionFields} selector=${selector} />
       <//>`}
     ${!queue.topic && queue.site !== "log" && html`
-      <${Action} label="Delete" confirm="Delete the queue" danger work=${remove}>
-        <p>Permanently delete ${target}, with its ${plural(queue.messages, "message")}. It has ${plural(queue.consumers, "consumer")}.</p>
-        <label><input type="checkbox" name="ifEmpty" /> Only if it is empty</label>
-        <label><input type="checkbox" name="ifUnused" /> Only if it has no consumers</label>
-      <//>
+      <${DeleteAction} target=${{ ...queue, type: "queue" }} network=${network} done=${() => go({ page: "queues" })} />
       <button onclick=${() => go({ page: "configure", router: queue.router, type: "queue", entity: identityOf(queue) })}>Edit settings</button>`}
   </div>`;
 }

@@ -1,6 +1,7 @@
 // The page of one queue: charts, clients, messages, settings and actions.
 
 import { html } from "htm/preact";
+import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { Browser } from "./browse.js";
 import { count, duration, octets } from "./format.js";
@@ -61,6 +62,7 @@ export function QueuePage({ queue, store, at, go }) {
   store.watched = key;
   /** @type {{answer?: Settings, error?: string}} */
   const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
+  const [selector, setSelector] = useState("");
   const health = queueHealth(queue);
   const cluster = network.clusters?.find((c) => c.key === queue.cluster);
   const address = queue.topic ?? queue.name;
@@ -81,7 +83,7 @@ export function QueuePage({ queue, store, at, go }) {
         ${!queue.lost && html`<nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
           html`<button aria-pressed=${name === view} onclick=${() => go({ ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
         ${view === "clients" && html`<${Clients} queue=${queue} network=${network} go=${go} />`}
-        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} />` : html`<p class="quiet">A user with read-only management access cannot browse messages.</p>`)}
+        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} searched=${setSelector} />` : html`<p class="quiet">A user with read-only management access cannot browse messages.</p>`)}
         ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
       </div>
@@ -93,7 +95,7 @@ export function QueuePage({ queue, store, at, go }) {
           <${Gauge} label="Size" value=${queue.octets} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${octets} />
           <${Facts} of=${settingsOf(queue, settings, go)} />`}
         ${error && html`<${Verdict} state="bad">Cannot read the queue's settings: ${error}<//>`}
-        ${session.mayChange && !queue.lost && html`<${QueueActions} queue=${queue} network=${network} go=${go} />`}
+        ${session.mayChange && !queue.lost && html`<${QueueActions} queue=${queue} network=${network} selector=${selector} go=${go} />`}
       </aside>
     </div>
   </section>`;

@@ -1,15 +1,15 @@
 // The subscriptions of all topics in the network.
 
 import { html } from "htm/preact";
-import * as api from "./api.js";
+import { DeleteAction } from "./delete.js";
 import { count, duration } from "./format.js";
-import { placeOf, plural, queueRoute } from "./model.js";
+import { queueRoute } from "./model.js";
 import { Facts, Panel, Table, Verdict } from "./parts.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
-import { Action, numberColumn, Status, textColumn } from "./widgets.js";
+import { numberColumn, Status, textColumn } from "./widgets.js";
 
-/** @import { Go, Health, PageProps, Subscription } from "./model.js" */
+/** @import { Go, Health, Network, PageProps, Subscription } from "./model.js" */
 
 /** @param {Subscription} s */
 const keyOf = (s) => JSON.stringify([s.router, s.identity]);
@@ -57,17 +57,13 @@ export function Subscriptions({ store, at, go }) {
       sort=${{ name: "Topic" }} empty=${at.topic == null ? "No topic has a subscription." : "The topic has no subscriptions."}
       choose=${(/** @type {Subscription} */ s) => go({ ...at, router: s.router, subscription: s === chosen ? undefined : s.identity })} />
     ${at.topic != null && html`<${TapCard} tap=${tap} address=${at.topic} store=${store} />`}</div>
-    ${chosen && html`<${Panel} of=${keyOf(chosen)}><${Details} key=${keyOf(chosen)} subscription=${chosen} mayChange=${session.mayChange} go=${go} /><//>`}
+    ${chosen && html`<${Panel} of=${keyOf(chosen)}><${Details} key=${keyOf(chosen)} subscription=${chosen} network=${network} mayChange=${session.mayChange} go=${go} /><//>`}
   </section>`;
 }
 
-/** @param {{subscription: Subscription, mayChange: boolean, go: Go}} props */
-function Details({ subscription: s, mayChange, go }) {
+/** @param {{subscription: Subscription, network: Network, mayChange: boolean, go: Go}} props */
+function Details({ subscription: s, network, mayChange, go }) {
   const close = () => go({ page: "subscriptions" });
-  async function remove() {
-    await api.manage({ router: s.router, operation: "DELETE", type: "subscription", identity: s.identity });
-    close();
-  }
   return html`<h2>${nameOf(s)}</h2>
     ${s.lost && html`<${Verdict} state="bad">Router ${s.router} is unreachable. These are the last known figures.<//>`}
     <${Facts} of=${[
@@ -75,8 +71,8 @@ function Details({ subscription: s, mayChange, go }) {
       ["Messages", count(s.messages)], ["Consumers", count(s.consumers)], ["Offline for", s.consumers ? null : duration(s.idle)],
     ]} />
     <div class="actions"><button onclick=${() => go(queueRoute({ ...s, name: s.queue }))}>Show its queue</button>
-      ${mayChange && !s.lost && html`<${Action} label="Delete" confirm="Delete the subscription" danger work=${remove}>
-        <p>Permanently delete subscription <b>${nameOf(s)}</b>${s.clientId && html` of client <b>${s.clientId}</b>`} to topic <b>${s.topic}</b> from <b>${placeOf(s)}</b>, with its ${plural(s.messages, "message")}.</p>
+      ${mayChange && !s.lost && html`<${DeleteAction} target=${{ ...s, type: "subscription", name: s.queue }} network=${network} done=${close}>
+        subscription <b>${nameOf(s)}</b>${s.clientId && html` of client <b>${s.clientId}</b>`} to topic <b>${s.topic}</b>
       <//>`}
       <button onclick=${close}>Close</button></div>`;
 }

@@ -10,6 +10,34 @@ import { Verdict } from "./parts.js";
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
+/** The end of a router's refusal of a request that would drop messages (howToConsent in management/consent.go). */
+const HOW_TO_CONSENT = " To accept that loss, repeat the request with ifEmpty=no";
+
+/** The argument by which a request consents to a loss of messages, if the user has ticked the box of Refused. @param {FormData} form */
+export const consentOf = (form) => (form.has("consent") ? { ifEmpty: false } : {});
+
+/** Whether a refusal is of a request that would drop messages. @param {string} text */
+export const isLoss = (text) => text.endsWith(HOW_TO_CONSENT);
+
+/**
+ * Shows a refusal in a form. If the request would drop messages, it asks for the user's consent.
+ * @param {{text: string}} props
+ */
+export function Refused({ text }) {
+  if (!isLoss(text)) return html`<${Verdict} state="bad"><span role="alert">${text}</span><//>`;
+  return html`<${Verdict} state="bad"><span role="alert">${text.slice(0, -HOW_TO_CONSENT.length)}</span><//>
+    <label><input type="checkbox" name="consent" required /> Permanently delete these messages</label>`;
+}
+
+/** Makes Enter tick a check box. At that keypress event, a browser would submit the form instead. @param {KeyboardEvent} event */
+export function tickOnEnter(event) {
+  if (event.key === "Enter" && event.target instanceof HTMLInputElement && event.target.type === "checkbox") {
+    event.preventDefault();
+    event.stopPropagation(); // a dialog may be part of another form
+    event.target.click();
+  }
+}
+
 /**
  * @typedef {object} ActionProps
  * @property {string} label the text of the button, and the title of the dialog
@@ -47,10 +75,11 @@ function Confirmation({ label, confirm, work, danger, children, finish }) {
   async function submit(event) {
     event.preventDefault();
     event.stopPropagation(); // the button may be part of another form
+    const form = new FormData(event.currentTarget);
     setBusy(true);
     setError("");
     try {
-      finish(await work(new FormData(event.currentTarget)));
+      finish(await work(form));
     } catch (refusal) {
       setError(messageOf(refusal));
       setBusy(false);
@@ -58,10 +87,13 @@ function Confirmation({ label, confirm, work, danger, children, finish }) {
   }
   /** Closing the dialog would not stop the action, and would hide its error. @param {Event} event */
   const keepWhileBusy = (event) => busy && event.preventDefault();
-  return html`<dialog ref=${dialog} class="confirm" aria-label=${label} oncancel=${keepWhileBusy} onclose=${() => finish()}><form onsubmit=${submit}>
+  /** A consent is for the request that was refused, so it ends when another field changes. @param {Event & {target: HTMLInputElement}} event */
+  const forgetRefusal = (event) => event.target.name !== "consent" && setError("");
+  return html`<dialog ref=${dialog} class="confirm" aria-label=${label} oncancel=${keepWhileBusy} onclose=${() => finish()}>
+    <form onsubmit=${submit} oninput=${forgetRefusal} onkeypress=${tickOnEnter}>
     <h2>${label}</h2>
     ${children}
-    ${error && html`<${Verdict} state="bad"><span role="alert">${error}</span><//>`}
+    ${error && html`<${Refused} text=${error} />`}
     <p class="actions"><button type="button" autofocus=${danger} disabled=${busy} onclick=${() => dialog.current?.close()}>Cancel</button>
       <button class=${danger ? "danger solid" : "primary"} disabled=${busy}>${confirm}</button></p>
   </form></dialog>`;
