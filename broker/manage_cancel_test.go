@@ -65,7 +65,7 @@ func TestNewLastValueKeyIsNotCancelledOnceItRemovesMessages(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if err := b.UpdateFor("", queue.Definition{Name: "q", Durable: true, LastValueKey: "k"}); !errors.Is(err, errDiskTimeout) {
+		if err := b.UpdateDropping("", queue.Definition{Name: "q", Durable: true, LastValueKey: "k"}); !errors.Is(err, errDiskTimeout) {
 			t.Errorf("got the error %v, want %v", err, errDiskTimeout)
 		}
 		for len(s.held) > 0 {

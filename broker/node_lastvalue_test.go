@@ -33,7 +33,7 @@ func TestLastValuesAreReadFromTheStore(t *testing.T) {
 	}
 	enqueueAll(t, addr, "q", append(round("first"), round("second")...)...)
 	d.LastValueKey = "k"
-	mustSucceed(t, b.UpdateFor("", d))
+	mustSucceed(t, b.UpdateDropping("", d))
 	expectReplaced()
 	mustSucceed(t, b.Close())
 

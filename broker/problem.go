@@ -121,8 +121,8 @@ func (n *node) detectReplication(k *core, router string, raise problem.Raise) {
 		report(problem.ReplicaStale, problem.Warning, "The replica %s of router %s is stale: its queue is no longer replicated to it", name, router)
 	case state == ReplicaPromoting && n.root(k) == n:
 		report(problem.PromotionWaits, problem.Warning, "The promotion of %s at router %s waits for the other site. "+
-			"Only if that site is lost, and messages that were not replicated yet may stay behind, run at router %[2]s: %[3]s",
-			name, router, safetext.NewCommand("qdreplicate").Option("--promote", name).Words("--force"))
+			"Only if that site is lost, and messages that were not replicated yet may stay behind, run %s",
+			name, router, safetext.NewCommand("qdreplicate").Option("--promote", name).Words("--force").At(router, k.opts.IsEdge))
 	case n.log != nil && n.q.Stopped():
 		report(problem.NotReplicated, problem.Critical, "Senders to the queues of router %s are blocked because the other site is not fetching the events of %s", router, name)
 	case n.log != nil && len(n.receivers) == int(n.waypoints.consumers):

@@ -25,9 +25,6 @@ type Subscription struct {
 	Selector string `json:",omitempty"`
 }
 
-// KeepsTopic reports whether the subscription keeps its topic when the topic's section is removed. count is its number of messages.
-func (s *Subscription) KeepsTopic(count int64) bool { return s.Durable || count > 0 }
-
 // ForSubscription returns the definition of the queue that holds a subscription to the topic d.
 func (d Definition) ForSubscription(name string, s Subscription) Definition {
 	if d.Topic.Drop {

@@ -168,7 +168,7 @@ func operatorDeletesSubscription(c *cell) {
 		"clientId": c.private("alice"), "subscriptionName": "sub", "durable": true, "shared": false, "selector": "n > 0", "noLocal": false, "msgDepth": 2,
 	})
 	c.agent().Await("queue", fmt.Sprint(row["queue"]), Attributes{"topic": topic, "msgDepth": 2})
-	c.agent().Must("DELETE", "subscription", name, nil)
+	c.agent().Must("DELETE", "subscription", name, Attributes{"ifEmpty": false})
 	c.awaitSubscriptions(Attributes{"count": 0})
 }
 

@@ -63,7 +63,7 @@ func (a *app) manage(operation, topic, repeated string) (reply amqp.Map) {
 	done, broker := false, a.hosting.brokerNames()[0]
 	if operation == "DELETE" {
 		a.tryAt(Pick(a.random, a.nodes...), func(s *Session) {
-			_, err := s.Agent().Call(operation, "topic", topic, nil)
+			_, err := s.Agent().Call(operation, "topic", topic, Attributes{"ifEmpty": false})
 			done = err == nil
 		})
 	}
@@ -73,7 +73,7 @@ func (a *app) manage(operation, topic, repeated string) (reply amqp.Map) {
 			if operation == "CREATE" {
 				reply, err = s.Agent().Create("topic", topic, Attributes{"broker": broker})
 			} else {
-				_, err = s.Agent().Call(operation, "topic", topic, nil)
+				_, err = s.Agent().Call(operation, "topic", topic, Attributes{"ifEmpty": false})
 			}
 			done = err == nil || strings.Contains(err.Error(), repeated)
 			if !done && a.calm() {

@@ -47,7 +47,7 @@ func Redirects(ctx context.Context, agent *client.Agent) (list []Redirect, err e
 		case leader == "" || leader == self.first().text("id"):
 			r.Advice = fmt.Sprintf("The cluster of broker %s has no leader that serves its queues and topics: see qdstat --cluster", b.text("name"))
 		case routed:
-			r.Advice += "connect to it, or use " + routerOption{"-r", leader}.command("qdmanage").String()
+			r.Advice += "connect to it, or use " + routerOption{router: leader}.command("qdmanage").String()
 		default:
 			r.Advice += "connect to it"
 		}
@@ -86,7 +86,7 @@ func (p *routerView) printLeader(broker row, report string) error {
 	fmt.Fprintf(p.out, "Not the leader: %s\n", p.safeLine(broker.text("lastError")))
 	switch {
 	case routed:
-		fmt.Fprintf(p.out, "Next: %s\n", p.opts.stepText(routerOption{"-r", leader}.qdstat("--"+report)))
+		fmt.Fprintf(p.out, "Next: %s\n", p.opts.stepText(routerOption{router: leader}.qdstat("--"+report)))
 	case leader != "":
 		fmt.Fprintf(p.out, "Next: connect to router %s\n", p.safeLine(leader))
 	}

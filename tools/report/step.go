@@ -33,14 +33,17 @@ func Connected(c safetext.Command, bus string, login []string) safetext.Command 
 }
 
 // A routerOption is the -r or -d option that selects a router. The zero value leaves the connected router selected.
-type routerOption struct{ name, router string }
+type routerOption struct {
+	router string
+	isEdge bool
+}
 
 func (o routerOption) command(program string, words ...string) safetext.Command {
 	c := safetext.NewCommand(program, words...)
-	if o.name == "" {
+	if o.router == "" {
 		return c
 	}
-	return c.FirstOption(o.name, o.router)
+	return c.At(o.router, o.isEdge)
 }
 
 func (o routerOption) qdstat(words ...string) step {
@@ -55,10 +58,7 @@ var connectedRouter routerOption
 
 // targetOption returns the option that selects the router in a suggested command.
 func (p *routerView) targetOption() routerOption {
-	if p.edge {
-		return routerOption{"-d", p.router}
-	}
-	return routerOption{"-r", p.router}
+	return routerOption{p.router, p.edge}
 }
 
 func whyStep(address string) step {

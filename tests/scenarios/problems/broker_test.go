@@ -87,7 +87,7 @@ func TestDoctorSuggestsAForcedPromotion(t *testing.T) {
 		p.Second.PromoteAll(false)
 		p.First.Process.Kill()
 		time.Sleep(time.Minute)
-		t.ExpectReport(p.Hub, "doctor", "FAIL +The promotion of orders at router B waits .* run at router B: qdreplicate --promote orders --force\n", "not checked")
+		t.ExpectReport(p.Hub, "doctor", "FAIL +The promotion of orders at router B waits .* run qdreplicate -r B --promote orders --force\n", "not checked")
 		p.Second.PromoteAll(true)
 		time.Sleep(time.Minute)
 		t.ExpectReport(p.Hub, "doctor", "routers checked", "The promotion")

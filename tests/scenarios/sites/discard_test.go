@@ -219,7 +219,7 @@ func TestRemovedWaitingDeadLetterIsReported(t *testing.T) {
 	})
 	Simulated(t, "deleted", func(t *Simulation) {
 		p := holdDeadLetter(t, nil)
-		p.Second.Agent(t).Must("DELETE", "queue", "q", nil)
+		p.Second.Agent(t).Must("DELETE", "queue", "q", Attributes{"ifEmpty": false})
 		p.Second.AwaitLog(logged)
 	})
 }
