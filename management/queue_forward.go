@@ -110,7 +110,7 @@ func (a *Agent) checkRightToForward(req *Request, to string) *statusError {
 	}
 	name, isSubscription := a.forwardSourceOf(req)
 	source, ok := strings.CutPrefix(address.Plain(name), space)
-	if !ok || !rights.Sources.Has(source, user) || (isSubscription && !opensSubscription(rights.Sources, source, user)) {
+	if !ok || !rights.Sources.Has(source, user) || rights.LacksDeadLetters(source, user) || (isSubscription && !opensSubscription(rights.Sources, source, user)) {
 		return &statusError{statusForbidden, fmt.Sprintf("To forward its messages, you need '%s' among your sources", name)}
 	}
 	return nil

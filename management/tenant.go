@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/access"
 	"qdrouter/internal/tap"
@@ -326,6 +327,7 @@ func checkTenantQueue(k *entityKind, req *Request) *statusError {
 			return badRequest("A %s has no attribute '%s'", k.Name, name) // it might be another spelling of one below
 		case slices.Contains(sharedQueueSettings, name):
 			return &statusError{statusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
+		case name == "deadLetterAddress" && value == queue.NoDeadLetters:
 		case name == "name", name == "deadLetterAddress", name == "expiryAddress", name == "forwardTo":
 			return checkOwnAddress(req, name, value)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"qdrouter/address"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 )
 
@@ -27,8 +28,8 @@ var TargetAttributes = []string{"deadLetterAddress", "expiryAddress"}
 // NamedTargets returns the targets in the attributes of a section of any type.
 func NamedTargets(e *config.Entity) (targets []Address) {
 	for _, attribute := range TargetAttributes {
-		if e.Str(attribute) != "" {
-			targets = append(targets, nameAt(e, e.Str(attribute)))
+		if name := e.Str(attribute); name != "" && (attribute != "deadLetterAddress" || name != queue.NoDeadLetters) {
+			targets = append(targets, nameAt(e, name))
 		}
 	}
 	return targets
@@ -48,7 +49,7 @@ func StoredTargets(h Host, e *config.Entity) (targets []Address) {
 	if d == nil {
 		return nil
 	}
-	for _, name := range []string{d.DeadLetterAddress, d.ExpiryAddress} {
+	for _, name := range []string{d.NamedDeadLetterAddress(), d.ExpiryAddress} {
 		if name != "" {
 			targets = append(targets, nameAt(e, name))
 		}

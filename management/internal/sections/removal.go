@@ -139,7 +139,7 @@ func findFormerTargets(h Host, running *config.Config, name string, removed map[
 		if !templated && !staysSubscribed && q.Count == 0 && q.Links == 0 {
 			continue
 		}
-		for _, target := range []string{address.Plain(d.DeadLetterAddress), address.Plain(d.ExpiryAddress)} {
+		for _, target := range []string{address.Plain(d.NamedDeadLetterAddress()), address.Plain(d.ExpiryAddress)} {
 			isCurrent := templated && !removed[Address{name, target}] &&
 				(target == address.Plain(own.Str("deadLetterAddress")) || target == address.Plain(own.Str("expiryAddress")))
 			_, _, declared := queuelink.SplitDeclared(target)

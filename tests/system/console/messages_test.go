@@ -89,7 +89,7 @@ func TestConsoleActsOnOneMessage(t *testing.T) {
 // Messages that a queue without a dead-letter queue drops are not shown as dead-lettered.
 func TestConsoleCountsDroppedMessages(t *testing.T) {
 	t.Parallel()
-	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{"A": consoleListener + "queue {\n    name: jobs\n}\n"}})
+	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{"A": consoleListener + "queue {\n    name: jobs\n    deadLetterAddress: none\n}\n"}})
 	sender := attachSender(n, "A", "shop", "jobs")
 	for range 7 {
 		if err := sender.Send(t.Context(), &amqp.Message{Value: "job"}, nil); err != nil {

@@ -127,7 +127,7 @@ function statisticsOf(queue, network, settings) {
     ["Oldest message", queue.messages ? duration(queue.oldest) : null],
     ["Enqueued", count(queue.enqueued)],
     ["Dequeued", count(queue.dequeued)],
-    [settings?.deadLetterAddress ? "Dead-lettered" : "Rejected or failed", unlessZero(deadLettered)],
+    [settings?.deadLetterAddress === "none" ? "Rejected or failed" : "Dead-lettered", unlessZero(deadLettered)],
     ["Lost dead letters", unlessZero(queue.undeliverable)],
     ["Expired", unlessZero((settings?.discardsTtl ?? 0) - expired)],
     ["Refused when full", unlessZero((settings?.discardsOverflow ?? 0) - missed)],
@@ -164,7 +164,7 @@ function settingsOf(queue, settings, go) {
     ["Single active consumer", settings.singleActiveConsumer ? "yes" : null],
     ["Acknowledgement time-out", unlessZero(settings.ackTimeout, milliseconds)],
     ["Last-value key", settings.lastValueKey],
-    ["Dead-letter queue", link(settings.deadLetterAddress) || "none"],
+    ["Dead-letter queue", settings.deadLetterAddress === "none" ? "none" : link(settings.deadLetterAddress) || "default"],
     ["Expiry queue", link(settings.expiryAddress)],
   ];
 }
