@@ -51,7 +51,7 @@ func untilLive(to string, awaited *node) obstacle {
 	}}
 }
 
-func untilCreated(n *node, to string, why *amqp.Error) obstacle {
+func untilCreated(n *node, to string, c *cause, why *amqp.Error) obstacle {
 	return obstacle{to: to, why: why.Description, blocks: func(k *core, _ queue.Message, ahead backlog) bool {
 		name := address.NameOf(to)
 		switch {
@@ -59,7 +59,7 @@ func untilCreated(n *node, to string, why *amqp.Error) obstacle {
 			return false
 		case ahead.count > 0:
 			return true
-		case k.deadLetterSource(to) == n:
+		case n.goesToDefault(k, c):
 			return n.admitDefaultQueue(k) != nil
 		}
 		return k.definitionAt(to) == nil || n.admitDeadLetterQueue(k, name) != nil
@@ -69,10 +69,10 @@ func untilCreated(n *node, to string, why *amqp.Error) obstacle {
 // untilChanged returns the reason for a dead letter of n to wait after the queue or topic at to has
 // refused it. Only other settings can change a queue's answer. A topic's answer also depends on the
 // message and the subscriptions, so if there are any, the dead letters are tried one at a time.
-func untilChanged(k *core, n *node, to string, why *amqp.Error) obstacle {
+func untilChanged(k *core, n *node, to string, c *cause, why *amqp.Error) obstacle {
 	target := k.lookup(address.NameOf(to))
 	if target == nil {
-		return untilCreated(n, to, why)
+		return untilCreated(n, to, c, why)
 	}
 	source, destination := n.q.Definition, target.q.Definition
 	return obstacle{to: to, why: why.Description, blocks: func(k *core, _ queue.Message, ahead backlog) bool {

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -26,6 +27,11 @@ func (n *node) deadLetterAddress(k *core) string {
 // go to its default dead-letter queue or, if it is such a queue, stay in it.
 func (n *node) usesDefaultDeadLetters(k *core) bool {
 	return n.q.Definition.DeadLetterAddress == "" && n.topic == nil && n.holdsClientMessages() && !n.isShortLived(k)
+}
+
+// goesToDefault reports whether the default applies to a message that is discarded for the cause c.
+func (n *node) goesToDefault(k *core, c *cause) bool {
+	return c.reason == queue.DeadLettered && n.usesDefaultDeadLetters(k)
 }
 
 // keepsFailed reports whether the queue is a default dead-letter queue, which has none of its own.
@@ -65,7 +71,7 @@ func (n *node) deadLetterQueue(k *core) *node {
 // findDestination returns the queue or topic for the messages that n discards for the cause c, and
 // creates it if necessary and possible.
 func (n *node) findDestination(k *core, name address.Name, c *cause) (*node, *amqp.Error) {
-	if c.reason == queue.Expired || !n.usesDefaultDeadLetters(k) {
+	if !n.goesToDefault(k, c) {
 		if e := n.admitDeadLetterQueue(k, name); e != nil {
 			return nil, e
 		}
@@ -110,20 +116,45 @@ func (n *node) deadLetterTemplate(k *core, name string) *Template {
 	return nil
 }
 
+// deadLetterDefinition returns the definition of the default dead-letter queue, called name, of a
+// queue with the settings source. It has none of the settings that drop messages.
+func (k *core) deadLetterDefinition(name string, source *queue.Definition) queue.Definition {
+	d := k.opts.Dynamic // the broker's default limits
+	d.Name, d.Durable, d.Events, d.Lifetime = name, source.Durable, source.Events, queue.Manual
+	if source.MaxSize == 0 || (d.MaxSize > 0 && source.MaxSize > d.MaxSize) {
+		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = source.MaxSize, source.FlowStopSize, source.FlowResumeSize
+	}
+	if s := source.Subscription; source.Lifetime != queue.Manual || (s.Topic != "" && !s.Declared) { // no operator will clean up after such a source
+		d.Lifetime = queue.WithoutLinksOrMessages
+	}
+	return d
+}
+
+// createFromTemplate creates the queue or topic name of the template t. A consumer of dead letters
+// may come before the first one, and even before their source, so the name of a default dead-letter
+// queue gets such a queue. creator is as for findOrCreate.
+func (k *core) createFromTemplate(t *Template, name string, creator *quota.Account) (*node, *amqp.Error) {
+	if source := k.deadLetterSource(name); source != nil && source.role == queue.Live && source.handoverDeadline == 0 {
+		return source.createDeadLetterQueue(k)
+	}
+	d := t.Definition
+	d.Name = name
+	if source := queuelink.DeadLetterSource(name); source != "" && d.DeadLetterAddress == "" && !d.Topic.Enabled {
+		if ofSource, _ := k.templates.Match(source); ofSource == t {
+			d = k.deadLetterDefinition(name, &t.Definition)
+		}
+	}
+	return k.createOnDemand(&d, t, creator)
+}
+
 // createDeadLetterQueue creates the default dead-letter queue of n, and charges it to the same
 // user.
 func (n *node) createDeadLetterQueue(k *core) (*node, *amqp.Error) {
 	if e := n.admitDefaultQueue(k); e != nil {
 		return nil, e
 	}
-	source, d := n.q.Definition, k.opts.Dynamic // the broker's default limits
-	d.Name, d.Durable, d.Events, d.Lifetime = n.deadLetterAddress(k), source.Durable, source.Events, queue.Manual
-	if source.MaxSize == 0 || (d.MaxSize > 0 && source.MaxSize > d.MaxSize) {
-		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = source.MaxSize, source.FlowStopSize, source.FlowResumeSize
-	}
-	if source.Lifetime != queue.Manual || n.isClientSubscription() { // no operator will clean up after such a source
-		d.Lifetime = queue.WithoutLinksOrMessages
-	}
+	source := n.q.Definition
+	d := k.deadLetterDefinition(n.deadLetterAddress(k), source)
 	t := n.deadLetterTemplate(k, d.Name)
 	d.Waypoint = t == nil && (source.Waypoint || k.isAdvertised(address.NameOf(cmp.Or(source.Subscription.Topic, source.Name))))
 	if n.onDemand == nil {

@@ -88,3 +88,20 @@ func TestEdgeRouterHostsTheDeadLetterQueueOfItsQueue(t *testing.T) {
 		hub.ExpectQueued("orders.dead", "m")
 	})
 }
+
+func TestTenantPaysForItsDeadLettersOrTurnsThemOff(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		s, operator := startAsTenant(t, Attributes{"dataDir": t.TempDir()}, nil)
+		own := s.AgentAt("_local/$management")
+		own.MustCreate("queue", "acme/q", nil)
+		s.Sender(Named, "q").Put(Text("kept"), Text("dropped"))
+		l := s.Receiver("q")
+		l.Fetch("kept").Settle(StateRejected)
+		operator.Await("queue", "acme/q.dead", Attributes{"msgDepth": 1, "chargedTo": `the queues of "acme/"`})
+		own.ChangeQueue("acme/q", "deadLetterAddress", "none")
+		l.Fetch("dropped").Settle(StateRejected)
+		operator.Await("queue", "acme/q", Attributes{"msgDepth": 0})
+		s.Receiver("q.dead").ExpectOnly("kept")
+	})
+}

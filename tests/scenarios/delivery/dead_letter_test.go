@@ -78,6 +78,19 @@ func TestConsumerMayPrecedeTheFirstDeadLetter(t *testing.T) {
 	}
 }
 
+func TestDeadLetterQueueThatPrecedesItsSourceDropsNothing(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, Section("queueTemplate", Attributes{"prefix": "jobs", "maxTtl": 2000}))
+		Start(r)
+		r.ExpectQueued("jobs.1.dead")
+		r.Publish("jobs.1", "m")
+		rejectNext(t, r, "jobs.1", "m")
+		time.Sleep(time.Minute)
+		r.ExpectQueued("jobs.1.dead", "m")
+	})
+}
+
 func TestCrashingConsumerLosesNoPrefetchedMessage(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
@@ -172,6 +185,7 @@ func TestSubscribersDeadLetterQueueEndsWhenEmpty(t *testing.T) {
 			l.Fetch(body).Settle(StateRejected)
 			a := r.Agent(t)
 			a.Await("queue", dead, Attributes{"msgDepth": 1})
+			a.ChangeQueue(dead, "maxCount", 10)
 			a.Must("REPLAY", "queue", dead, nil)
 			Accept(l.Fetch(body))
 			r.AwaitAbsence("queue", dead)

@@ -181,7 +181,7 @@ var queueFaults = []faultCase{
 		provoke: sendOnly(func(m *amqp.Message) { m.Value = strings.Repeat("x", 200) }),
 		why:     "The queue q is full…maxSize 1000…has refused", doctor: "FAIL…The queue q is full…maxSize 1000"},
 	{name: "queue's consumer rejects everything", atB: queueSection(), provoke: sendAndConsume(withCredit, rejectMessage),
-		why: "20 of the 20…rejected by consumer worker…no deadLetterAddress", doctor: "FAIL…rejected by consumer worker"},
+		why: "20 of the 20…rejected by consumer worker…moved to q.dead", doctor: "FAIL…rejected by consumer worker"},
 	{name: "all messages expire", atB: queueSection(), provoke: sendOnly(func(m *amqp.Message) { m.Header.TTL = time.Millisecond }),
 		why: "20 of the 20…expired", doctor: "FAIL…20 of the 20…expired"},
 	{name: "queue has no consumer", atB: queueSection(), provoke: sendOnly(nil), why: "The queue q has no consumer; it holds 20 messages"},
