@@ -147,7 +147,7 @@ func TestDeadLetterQueueKeepsWhatFailsInIt(t *testing.T) {
 			time.Sleep(time.Second)
 			Accept(l.Fetch("next"))
 			l.ExpectOnly()
-			r.ExpectQueued("q.dead", "m")
+			ExpectDeliveryCount(r.Connect(t).Receiver("q.dead").Fetch("m"), 1)
 			if names := queueNames(t, r); len(names) != 1 {
 				t.Errorf("the queues are %q, want only q.dead", names)
 			}
