@@ -107,3 +107,27 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		})
 	}
 }
+
+// MG 9.2: a default store takes no queues of other routers, and its own router's only if no broker has a dataDir.
+func TestDefaultStoreIsTheLastChoice(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		x := Interior(t, "X")
+		a, b := Interior(t, "A", QueueSection("a")).Join(x), Interior(t, "B", StoreSection(t)).Join(x)
+		Start(x, a)
+		x.AwaitOnline(a)
+		x.Agent(t).MustCreate("queue", "first", nil)
+		Start(b)
+		x.AwaitOnline(b)
+		x.Agent(t).MustCreate("queue", "second", nil)
+		for r, want := range map[*Router]string{x: "first", a: "a", b: "second"} {
+			if rows := r.Query(t, "queue", "name", "durable"); len(rows) != 1 || rows[0]["name"] != want || rows[0]["durable"] != true {
+				t.Errorf("router %s has %v, want the durable queue %s", r.ID, rows, want)
+			}
+		}
+		a.Publish("first", "kept")
+		x.Process.Kill()
+		Start(x)
+		a.ExpectQueued("first", "kept")
+	})
+}
