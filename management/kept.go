@@ -9,8 +9,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
-	"qdrouter/management/keptfile"
 	"qdrouter/management/internal/sections"
+	"qdrouter/management/keptfile"
 )
 
 // This file keeps on disk what requests have changed and no broker's store has (MG 4.16). The rule:

@@ -10,8 +10,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
-	"qdrouter/management/keptfile"
 	"qdrouter/management/internal/sections"
+	"qdrouter/management/keptfile"
 )
 
 // This file repeats the kept changes at a start (MG 4.16), with the operations of requests.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
