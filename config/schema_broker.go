@@ -79,7 +79,8 @@ var brokerTypes = []EntityType{
 			{Name: "corruptMessages", Type: Integer, Graph: true, Head: "corrupt", Format: Grouped, Counter: true,
 				Description: "number of messages that were found corrupt on disk and quarantined"},
 		},
-		Arguments: map[string][]Attribute{"BACKUP": nil, "BACKUP-READ": backupArguments, "BACKUP-CANCEL": backupArguments},
+		Arguments: map[string][]Attribute{"BACKUP": nil, "BACKUP-READ": backupArguments, "BACKUP-CANCEL": backupArguments,
+			"DELETE": {consentArgument("delete the broker although it stores messages, which stay on disk")}},
 	},
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 )
 
@@ -67,4 +68,24 @@ func (a *Agent) provideStores(file *config.Config, opened []*entity) error {
 func (a *Agent) keepsDefaultBroker(c change) bool {
 	e := a.entity(c.key)
 	return c.after == nil && !isWritten(c.before) && e != nil && e.config.DefaultStore != ""
+}
+
+// checkBrokerIsEmpty refuses a request to delete a broker that stores messages, unless it consents.
+// Those messages stay on disk, but no restart brings them back.
+func (a *Agent) checkBrokerIsEmpty(e *entity, req *Request) error {
+	args, err := parseArguments(e.kind, opDelete, req)
+	name := e.config.Str("name")
+	if err != nil || consents(args) || a.server.Cluster(name) != nil { // deleteBroker refuses a cluster's broker
+		return err
+	}
+	var count int64
+	for _, q := range a.server.Broker(name).Queues() {
+		if q.Definition.Durable && q.Definition.Role != queue.Log {
+			count += q.Count
+		}
+	}
+	if count > 0 {
+		return badRequest("The broker '%s' stores %d messages, which nobody could receive until it is created again%s", name, count, howToConsent)
+	}
+	return nil
 }

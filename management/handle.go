@@ -196,7 +196,7 @@ func (a *Agent) runStoredOp(op string, req *Request) (status int, body any, err 
 		body, err := a.update(target, req)
 		return statusOK, body, err
 	case opDelete:
-		return statusNoContent, amqp.Map{}, a.delete(target)
+		return statusNoContent, amqp.Map{}, a.delete(target, req)
 	}
 	run := k.customOps[op]
 	if run == nil {

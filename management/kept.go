@@ -213,12 +213,9 @@ func (a *Agent) keepChange(id sectionID) error {
 		return err
 	}
 	if kept.dir == "" {
-		dir, err := a.server.ChangesDir(true)
-		if err != nil {
-			return fmt.Errorf("%w: set stateDir in the router section to a writable directory that lasts", err)
-		}
-		if kept.dir = keptfile.Dir(dir); dir == "" {
-			return nil
+		var err error
+		if kept.dir, err = a.changesDir(true); kept.dir == "" {
+			return err
 		}
 	}
 	if old != nil {
@@ -230,6 +227,40 @@ func (a *Agent) keepChange(id sectionID) error {
 	err := kept.dir.Write(c)
 	if err == nil {
 		kept.onDisk[id] = c
+	}
+	return err
+}
+
+// changesDir returns the directory for the changes; see [Server.ChangesDir]. Only the brokers of the file
+// count, because a start looks only there.
+func (a *Agent) changesDir(create bool) (keptfile.Dir, error) {
+	var dataDirs []string
+	for _, e := range a.entities.brokers {
+		if e.config.Has("dataDir") && a.writtenSection(sectionID{e.kind, e.identity}) != nil {
+			dataDirs = append(dataDirs, e.config.Str("dataDir"))
+		}
+	}
+	dir, err := a.server.ChangesDir(dataDirs, create)
+	if err != nil {
+		return "", fmt.Errorf("%w: set stateDir in the router section to a writable directory that lasts", err)
+	}
+	return keptfile.Dir(dir), nil
+}
+
+// keepAfterReload brings the changes on disk into line with a new file. If that lacks the broker whose
+// dataDir had them, they move to where the next start looks.
+func (a *Agent) keepAfterReload() error {
+	kept := &a.kept
+	kept.touchAll()
+	err := a.keepChanges()
+	if dir, _ := a.changesDir(false); err != nil || kept.dir == "" || dir == kept.dir {
+		return err
+	}
+	dir, err := a.changesDir(true)
+	if err == nil && dir != "" {
+		if err = kept.dir.MoveTo(dir, slices.Collect(maps.Values(kept.onDisk))); err == nil {
+			kept.dir = dir
+		}
 	}
 	return err
 }

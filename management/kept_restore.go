@@ -18,12 +18,12 @@ import (
 
 // readChanges reads the changes on disk.
 func (a *Agent) readChanges() error {
-	dir, err := a.server.ChangesDir(false)
+	dir, err := a.changesDir(false)
 	if err != nil || dir == "" {
 		return err
 	}
 	kept := &a.kept
-	kept.dir, kept.hasStore = keptfile.Dir(dir), true
+	kept.dir, kept.hasStore = dir, true
 	all, err := kept.dir.Read(func(typeName string) bool { return a.kindOf(typeName) != nil })
 	for _, c := range all {
 		kept.onDisk[sectionID{a.kindOf(c.Type), c.Key}], kept.last = c, max(kept.last, c.Number)
@@ -96,6 +96,9 @@ func (a *Agent) repeatChanges(ofKind func(*entityKind) bool) error {
 		}
 		a.kept.touch(id)
 		a.kept.restored[id] = c.Attributes != nil
+		if c.Attributes == nil && c.Section != "" {
+			a.warningf("The section of %s%s is not applied, because a request has deleted it. To apply it, edit the section", id.key, placeOf(a.writtenSection(id)))
+		}
 	}
 	return nil
 }
@@ -116,7 +119,9 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 	if exists && given != nil && k.Allows(opUpdate) && a.runOwn(k, opUpdate, identity, withResets(given, a.writtenSection(id))) == nil {
 		return nil
 	}
-	if exists {
+	if e := a.entity(identity); exists && e != nil && k.Name == "broker" { // the request has had the operator's consent
+		err = a.removeEntity(e)
+	} else if exists {
 		err = a.runOwn(k, opDelete, identity, nil)
 	}
 	if err != nil || given == nil {

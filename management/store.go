@@ -333,8 +333,13 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 }
 
 // delete answers DELETE of a stored entity (MG 4.5).
-func (a *Agent) delete(t target) error {
+func (a *Agent) delete(t target, req *Request) error {
 	e := a.entity(t.text("identity"))
+	if e.kind.Name == "broker" {
+		if err := a.checkBrokerIsEmpty(e, req); err != nil {
+			return err
+		}
+	}
 	a.touchStored(e)
 	return a.removeEntity(e)
 }

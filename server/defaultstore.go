@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	"qdrouter/broker/store"
@@ -50,7 +51,7 @@ func (h *home) checkDefaultStores(cfg *config.Config) (problems []*config.Proble
 }
 
 // dirOfBroker returns the directory of the store with which a broker opens: its dataDir, or else the
-// default store that it already has, or "". A new dataDir must not leave messages behind in that store.
+// default store that it already has, or "". A new dataDir must not leave queues behind in that store.
 func (s *Server) dirOfBroker(e *config.Entity) (string, error) {
 	name, configured := e.Str("name"), e.Str("dataDir")
 	if !s.home.hasStore(name) {
@@ -60,12 +61,19 @@ func (s *Server) dirOfBroker(e *config.Entity) (string, error) {
 	if configured == "" {
 		return dir, s.home.hold()
 	}
-	if !store.Exists(configured) {
-		if left, _, err := store.Inspect(dir); err != nil || left.Messages > 0 {
-			return "", fmt.Errorf("%s holds no store, and the broker's messages are in %s: move the files from there to the dataDir, or delete them", configured, dir)
-		}
+	if isSameFile(configured, dir) {
+		return configured, nil
+	}
+	if left, _, err := store.Inspect(dir); err != nil || left.Queues > 0 {
+		return "", fmt.Errorf("the broker has queues in its default store %s, which it would no longer open: move that folder to %s, or delete it", dir, configured)
 	}
 	return configured, nil
+}
+
+func isSameFile(x, y string) bool {
+	a, errA := os.Stat(x)
+	b, errB := os.Stat(y)
+	return errA == nil && errB == nil && os.SameFile(a, b)
 }
 
 // DefaultStore returns the directory of a running broker's default store, or "" if it has none.

@@ -25,6 +25,7 @@ import (
 type home struct {
 	dir       string   // "" = the router has no state directory
 	stateDirs []string // where the homes of other routers may be
+	earlier   []string // where the home was if the file has since gained its id or stateDir
 	transient error    // why the folder would not outlast the router, or nil
 	inMemory  bool     // the router is for development, and keeps queues in memory instead of refusing them
 
@@ -53,15 +54,20 @@ func findHome(cfg *config.Config, o Options) *home {
 	if stateDir == "" || o.Development {
 		return &home{transient: errors.New("the router has no state directory"), inMemory: o.Development}
 	}
-	name := stateName(rt.Str("id"), rt.Str("id"), homeSuffix)
-	if !rt.IsGiven("id") {
-		path := cfg.Path
-		if _, err := os.Stat(path); err == nil { // otherwise it only labels a text, in any working directory
-			path, _ = filepath.Abs(path)
-		}
-		name = stateName(filepath.Base(path), "file\n"+path, homeSuffix)
+	path := cfg.Path
+	if exists(path) { // otherwise it only labels a text, in any working directory
+		path, _ = filepath.Abs(path)
 	}
-	h := &home{dir: filepath.Join(stateDir, name), stateDirs: slices.Compact([]string{stateDir, cmp.Or(o.StateDir, stateDir)})}
+	names := []string{stateName(filepath.Base(path), "file\n"+path, homeSuffix)}
+	if id := rt.Str("id"); rt.IsGiven("id") {
+		names = slices.Insert(names, 0, stateName(id, id, homeSuffix))
+	}
+	h := &home{dir: filepath.Join(stateDir, names[0]), stateDirs: slices.Compact([]string{stateDir, cmp.Or(o.StateDir, stateDir)})}
+	for _, dir := range h.stateDirs {
+		for _, name := range names {
+			h.earlier = append(h.earlier, filepath.Join(dir, name))
+		}
+	}
 	if o.CheckLasting != nil {
 		h.transient = o.CheckLasting(stateDir)
 	}
@@ -96,9 +102,13 @@ func (h *home) open(rt *config.Entity) (keepsID bool, err error) {
 	if h.dir == "" {
 		return rt.IsGiven("id"), nil
 	}
-	if len(h.brokers()) > 0 || exists(filepath.Join(h.dir, changesName)) {
+	if i := slices.IndexFunc(h.earlier, hasStoredData); i >= 0 && !exists(h.dir) {
+		return false, fmt.Errorf("the router's queues and changes are in %s, from before its file had this id or %s: rename that folder to %s. "+
+			"If they are another router's, create the new folder empty", h.earlier[i], attrStateDir, h.dir)
+	}
+	if hasStoredData(h.dir) {
 		if err := h.hold(); err != nil {
-			return false, fmt.Errorf("cannot open this router's stored queues and changes: %w. If this is a second router, give it its own id or %s", err, attrStateDir)
+			return false, fmt.Errorf("cannot open this router's stored queues and changes: %w. If this is a second router, give it its own id", err)
 		}
 	}
 	if rt.IsGiven("id") {
@@ -116,6 +126,11 @@ func (h *home) open(rt *config.Entity) (keepsID bool, err error) {
 		return true, nil
 	}
 	return diskio.Replace(path, []byte(rt.Str("id")), diskio.ReplaceOptions{Durable: true}) == nil, nil
+}
+
+// hasStoredData reports whether a home has a store or a kept change.
+func hasStoredData(dir string) bool {
+	return slices.ContainsFunc(entriesOf(dir, storeSuffix), store.Exists) || len(entriesOf(filepath.Join(dir, changesName), "")) > 0
 }
 
 func exists(path string) bool {
@@ -162,16 +177,13 @@ func entriesOf(dir, suffix string) (paths []string) {
 	return paths
 }
 
-// ChangesDir returns the directory for the changes that requests have made, or "" if there is none
-// yet. With create, it makes one, unless the router is for development and has no dataDir.
-// The directory is in the home if the router has a stateDir, and
-// otherwise preferably beside the queues in a dataDir, which is known to last.
-func (s *Server) ChangesDir(create bool) (string, error) {
+// ChangesDir returns the directory for the changes that requests have made, or "" if there is none yet.
+// With create, it makes one, unless the router is for development and has no dataDir. A new directory is
+// in the home if the router has a stateDir, and otherwise preferably in one of dataDirs, beside the queues.
+func (s *Server) ChangesDir(dataDirs []string, create bool) (string, error) {
 	var places []string
-	for _, b := range s.cfg.Of("broker") {
-		if b.Has("dataDir") {
-			places = append(places, filepath.Join(b.Str("dataDir"), changesName))
-		}
+	for _, dir := range dataDirs {
+		places = append(places, filepath.Join(dir, changesName))
 	}
 	inHome := filepath.Join(s.home.dir, changesName)
 	switch {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -167,26 +168,33 @@ func TestDefaultStoreBelongsToAnIDOrAFile(t *testing.T) {
 	other.awaitLog("other stores too: " + first.DefaultStore("broker"))
 }
 
-func TestNewDataDirLeavesNoMessagesBehind(t *testing.T) {
+func TestFirstDurableQueueWaitsForANewDataDir(t *testing.T) {
 	t.Parallel()
-	dataDir := filepath.Join(t.TempDir(), "data")
-	moved := listenerL + section("broker", "dataDir: "+dataDir) + "queue { name: q }"
 	r := start(t, listenerL+"queue { name: m; durable: no }")
-	if err := r.Reload(parse(t, moved)); !strings.Contains(errorText(err), "restart") {
-		t.Errorf("a reload with a dataDir and the first durable queue: %v", err)
+	if err := r.Reload(parse(t, listenerL+section("broker", "dataDir: "+t.TempDir())+"queue { name: q }")); !strings.Contains(errorText(err), "restart") {
+		t.Errorf("got %v, want a refusal", err)
 	}
-	r = r.restart(listenerL + "queue { name: q }")
-	r.enqueue("q", 2)
-	old := r.DefaultStore("broker")
-	r.shutDown()
-	if _, err := New(parse(t, moved), Options{StateDir: r.opts.StateDir, Logs: memoryLog(t)}); !strings.Contains(errorText(err), old) {
-		t.Fatalf("got %v, want a refusal that names %s", err, old)
-	}
-	if err := os.Rename(old, dataDir); err != nil {
-		t.Fatal(err)
-	}
-	if got := r.restart(moved).storedQueue("q").Count; got != 2 {
-		t.Errorf("%d messages after the move, want 2", got)
+}
+
+// CFG A32: a start leaves no queue behind, not even an empty one.
+func TestNewPlaceIsRefusedUntilTheQueuesHaveMoved(t *testing.T) {
+	t.Parallel()
+	folders := regexp.MustCompile(`(/\S+\.(?:router|store)),.* to (/[^\s,]+?)(?:\. |,)`)
+	for _, added := range []string{"router { id: A }", section("router", "stateDir: "+t.TempDir()), section("broker", "dataDir: "+t.TempDir()+"/data")} {
+		r := start(t, listenerL)
+		r.mustManage("create --type queue --name q")
+		r.shutDown()
+		_, err := New(parse(t, listenerL+added), Options{StateDir: r.opts.StateDir, Logs: memoryLog(t)})
+		named := folders.FindStringSubmatch(errorText(err))
+		if named == nil {
+			t.Fatalf("%s: got %v, want a refusal that names two folders", added, err)
+		}
+		if err := os.Rename(named[1], named[2]); err != nil {
+			t.Fatal(err)
+		}
+		if r.restart(listenerL+added).storedQueue("q").Definition.Name != "q" {
+			t.Errorf("%s: the queue is missing after the move", added)
+		}
 	}
 }
 

@@ -134,7 +134,7 @@ func TestEditedSectionReplacesAKeptChange(t *testing.T) {
 			r.mustReload(edited)
 		}
 		r = r.restart(edited)
-		if files := must(os.ReadDir(must(r.ChangesDir(false))(t)))(t); r.sections() != want || len(files) > 0 {
+		if files := must(os.ReadDir(must(r.ChangesDir(nil, false))(t)))(t); r.sections() != want || len(files) > 0 {
 			t.Errorf("with a reload: %t; the changes are %v; got\n%s\nwant\n%s", reloads, files, r.sections(), want)
 		}
 	}
@@ -145,7 +145,10 @@ func TestDeletedBrokerWithADefaultStoreStaysDeleted(t *testing.T) {
 	r := start(t, listenerL)
 	r.mustManage("create --type queue --name q")
 	r.enqueue("q", 1)
-	r.mustManage("delete --type broker --name broker")
+	if got := r.manage("delete --type broker --name broker"); !strings.Contains(got, "stores 1 messages") {
+		t.Errorf("a deletion without consent: %s", got)
+	}
+	r.mustManage("delete --type broker --name broker ifEmpty=no")
 	if r = r.restart(listenerL); r.Broker("broker") != nil {
 		t.Fatal("the broker has returned")
 	}
@@ -159,7 +162,7 @@ func TestChangeThatCannotBeKeptIsNotConfirmed(t *testing.T) {
 	t.Parallel()
 	r := start(t, keptConf+"queue { name: stored }")
 	before := r.sections()
-	dir := must(r.ChangesDir(true))(t)
+	dir := must(r.ChangesDir(nil, true))(t)
 	r.mustManage("create --type address prefix=a --name a; delete --type address --name a")
 	if err := os.Remove(dir); err != nil {
 		t.Fatal(err)
@@ -178,7 +181,7 @@ func TestUnreadableChangeStopsTheStart(t *testing.T) {
 	conf := listenerL + "queue { name: stored }"
 	r := start(t, conf)
 	r.mustManage("create --type address prefix=a")
-	path := must(filepath.Glob(must(r.ChangesDir(false))(t) + "/*"))(t)[0]
+	path := must(filepath.Glob(must(r.ChangesDir(nil, false))(t) + "/*"))(t)[0]
 	r.shutDown()
 	text := string(must(os.ReadFile(path))(t))
 	for want, changed := range map[string]string{"newer release": strings.Replace(text, `"Version":1`, `"Version":2`, 1), "delete the file": text[:len(text)/2]} {
@@ -188,5 +191,17 @@ func TestUnreadableChangeStopsTheStart(t *testing.T) {
 		if _, err := New(parse(t, conf), Options{StateDir: r.opts.StateDir, Logs: memoryLog(t)}); !strings.Contains(errorText(err), want) || !strings.Contains(errorText(err), path) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestChangesOutliveTheBrokerWhoseDataDirHadThem(t *testing.T) {
+	t.Parallel()
+	second := listenerL + section("broker", "name: b", "dataDir: "+t.TempDir())
+	r := start(t, section("broker", "name: a", "dataDir: "+t.TempDir())+second)
+	r.mustManage("create --type queueTemplate prefix=jobs broker=b")
+	r.mustReload(second)
+	r.mustManage("create --type address prefix=alerts")
+	if want := r.sections(); r.restart(second).sections() != want {
+		t.Errorf("the restart has lost a part of\n%s", want)
 	}
 }

@@ -145,6 +145,7 @@ func switchUser(name string) error {
 	if err != nil {
 		return err
 	}
+	isSameUser := uid == os.Geteuid()
 	if os.Geteuid() == 0 {
 		if err := joinGroups(u); err != nil {
 			return fmt.Errorf("Can't set groups for user %s: %w", name, err) //lint:ignore ST1005 text of 1.19
@@ -152,6 +153,9 @@ func switchUser(name string) error {
 	}
 	if err := syscall.Setuid(uid); err != nil {
 		return fmt.Errorf("Can't set user ID for user %s: %w", name, err) //lint:ignore ST1005 text of 1.19
+	}
+	if !isSameUser { // the default state directory must be the new user's
+		return errors.Join(os.Setenv("HOME", u.HomeDir), os.Unsetenv("XDG_STATE_HOME"))
 	}
 	return nil
 }

@@ -86,6 +86,16 @@ func (d Dir) Remove(c *Change) error {
 	return diskio.SyncDir(string(d))
 }
 
+// MoveTo writes all changes of the directory to another one, and then removes it.
+func (d Dir) MoveTo(other Dir, all []*Change) error {
+	for _, c := range all {
+		if err := other.Write(c); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(string(d))
+}
+
 // Read returns all changes, in no order. It fails if one is damaged, or of a later release.
 func (d Dir) Read(isType func(string) bool) (all []*Change, err error) {
 	entries, err := os.ReadDir(string(d))

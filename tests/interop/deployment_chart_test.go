@@ -58,6 +58,7 @@ func TestChartRefusesADurableQueueWithoutAVolume(t *testing.T) {
 		`extraConfig: "queue {\n name: q\n}"`:                            true,
 		`extraConfig: "topicTemplate { prefix: ${P}; durable: yes }"`:    true,
 		`extraConfig: "queue { name: ${POD_NAME}; durable: no }"`:        false,
+		`extraConfig: "queue { name: durable-orders }"`:                  true,
 		`extraConfig: "# queue { name: q }"`:                             false,
 		`extraConfig: "broker { dataDir: /volume }\nqueue { name: q }"`:  false,
 		`{extraConfig: "queue { name: q }", queues: {persistent: true}}`: false,

@@ -76,7 +76,7 @@
 {{- $sections := regexReplaceAll "(?m)^\\s*#.*$|\\$\\{[^}]*\\}" (print .Values.config "\n" .Values.extraConfig) "" }}
 {{- if not (or .Values.queues.persistent (regexMatch "dataDir|stateDir" $sections)) }}
 {{- range regexFindAll "(?m)^\\s*(queue|topic)(Template)?\\s*\\{[^}]*" $sections -1 }}
-{{- if or (not (contains "durable" .)) (regexMatch "(?i)durable\\W*(yes|true|on|1)\\b" .) }}
+{{- if or (not (regexMatch "[{;\\s]durable\\s*:" .)) (regexMatch "(?i)[{;\\s]durable\\s*:\\s*(yes|true|on|1)\\b" .) }}
 {{- fail "a durable queue or topic needs a volume: set queues.persistent, or give its section durable: no" }}
 {{- end }}
 {{- end }}

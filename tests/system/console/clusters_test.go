@@ -27,7 +27,7 @@ func TestConsoleClusters(t *testing.T) {
 	c.waitIn(".cluster tbody tr", second+" follower 0", "iB")
 	c.waitIn(".replication tbody tr", "from-main bridge from events D backup running", " ms")
 	c.waitIn(".replication tbody tr", "events source "+first+" b1 running")
-	c.waitIn(".brokers tbody tr", "backup D running", "in memory")
+	c.waitIn(".brokers tbody tr", "backup D running", "iB")
 	c.waitFor("the members' free disk space", `[...document.querySelectorAll(".cluster [data-title='Disk free']")].filter(e => /^[1-9].*iB$/.test(e.innerText)).length == 3`)
 	c.checkFits()
 	c.click("Change leader")

@@ -98,16 +98,16 @@ func TestConsoleListsQueuesAndTopics(t *testing.T) {
 	c.waitRow("brief", "in memory")
 }
 
-func TestConsoleWarnsOfAQueueThatIsNotDurable(t *testing.T) {
+func TestConsoleShowsTheWarningOfACreate(t *testing.T) {
 	t.Parallel()
 	n := testnet.New(t, "E>A", testnet.Options{Processes: true, PerRouter: map[string]string{"A": consoleListener}})
 	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.Nodes["A"].Proc.Port(t, "web")))
 	c.open("configure?router=A&type=queue&entity=")
 	c.fill("name", "orders")
-	c.fill("durable", "yes")
+	c.fill("deadLetterAddress", "absent")
 	c.click("Create")
-	c.waitIn("[role=alert]", "The queue was created, but it is not durable")
+	c.waitIn("[role=alert]", "The queue was created, but its messages for 'absent' wait")
 	c.checkFits()
 	c.click("Continue")
-	c.waitRow("orders", "in memory")
+	c.waitRow("orders")
 }

@@ -48,10 +48,10 @@ func TestQueueExamples(t *testing.T) {
 	out = runDemo(t, "sharded-queue/queue")
 	checkTenMessages(t, out, 1)
 	wantRows(t, out, "my_queue",
-		`my_queue b1 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0 memory`, `my_queue b2 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0 memory`,
-		`my_queue b1 0 0 [0-9:]+ 0 0 5 5 0 no 0 memory`, `my_queue b2 0 0 [0-9:]+ 0 0 5 5 0 no 0 memory`)
+		`my_queue b1 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0 disk`, `my_queue b2 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0 disk`,
+		`my_queue b1 0 0 [0-9:]+ 0 0 5 5 0 no 0 disk`, `my_queue b2 0 0 [0-9:]+ 0 0 5 5 0 no 0 disk`)
 	out = runDemo(t, "link-route/queue")
-	wantRows(t, out, "b2.event-queue", `b2.event-queue broker 3 127 0 [0-9:]+ 0 0 3 0 0 no 0 memory`)
+	wantRows(t, out, "b2.event-queue", `b2.event-queue broker 3 127 0 [0-9:]+ 0 0 3 0 0 no 0 disk`)
 	for text, times := range map[string]int{"committed: red green red\n": 1, "rolled back: red red\n": 1, "received: red\n": 2, `"body": "green"`: 1, "received:": 2} {
 		if n := strings.Count(out, text); n != times {
 			t.Errorf("%d times %q, want %d\n%s", n, text, times, out)

@@ -315,7 +315,7 @@ func TestFirstLineNamesAFullDisk(t *testing.T) {
 	disk := smalldisk.New(t, 512<<20)
 	faultCase{atB: testnet.ConfSection("broker", "name: b1", "dataDir: "+disk.Dir+"/data") + queueSection(), provoke: func(s faultScene) {
 		s.WaitHealthy("A")
-		if out, err := exec.Command("mount", "-o", "remount,size=100m", disk.Dir).CombinedOutput(); err != nil {
+		if out, err := exec.Command("mount", "-o", "remount,size=24m", disk.Dir).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 		sendOnly(nil)(s)
