@@ -188,7 +188,7 @@ def run(command, name, scale, extra):
     way = args.split()[0] if args[0] != '-' else ''
     args = args[len(way):]
     if way == 'queue':
-        extra += 'broker {\n    dataDir: data\n}\n' * ('-durable' in args) + 'queue {\n    name: %s\n}\n' % address
+        extra += 'broker {\n    dataDir: data\n}\n' * ('-durable' in args) + 'queue {\n    name: %s\n    durable: %s\n}\n' % (address, '-durable' in args)
     if not command:  # the sender gets the credit that a router would give it, unless its receiver gives less
         args = '-direct -credit 250 ' + args
     net = Relay() if not command else Net(command, n, '-tls' in args, '-ws' in args, edge=way in ('up', 'down'), extra=extra)

@@ -233,7 +233,7 @@ class Routers(Sites):
                 sections.append(("broker", {"dataDir": self.host.folder / name}))
                 sections.append(("queue", {"name": name, "maxSize": 0}))
         elif path != "address":
-            centre.append(("queue", {"name": "bulk"}))
+            centre.append(("queue", {"name": "bulk", "durable": "no"}))
         for name, port, sections in (
             ("centre", self.centre, centre),
             ("site", self.site, site),

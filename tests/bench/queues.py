@@ -63,7 +63,7 @@ def router(name, queues, durable, more='', mode='standalone', **settings):
         f.write('router {\n    mode: %s\n    id: %s\n}\nlistener {\n    host: 127.0.0.1\n    port: %d\n    authenticatePeer: no\n'
                 '    saslMechanisms: ANONYMOUS\n}\nlog {\n    module: DEFAULT\n    enable: warning+\n}\nbroker {\n    name: b\n%s}\n'
                 % (mode, name, port, '    dataDir: %s\n' % os.path.join(DIR, name) if durable else ''))
-        f.write(more + ''.join(section('queue', name=q, maxSize=0, **settings) for q in queues))
+        f.write(more + ''.join(section('queue', name=q, maxSize=0, durable=durable and 'transient' not in q and '4x4' not in q, **settings) for q in queues))
     return [os.path.join(BIN, 'qdrouterd'), '-c', path], port
 
 

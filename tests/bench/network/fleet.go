@@ -56,7 +56,7 @@ func startFleetWith(sites int, trip time.Duration, prepare func(*fleet) string) 
 	}
 	f.configure("Hub", []string{"mode: interior", "stateDir: " + f.dir},
 		section("listener", endpoint(f.clients)...), section("listener", append(endpoint(f.edges), "role: edge")...),
-		section("listener", append(endpoint(f.web), "console: yes")...), section("queue", "name: sales"), section("topic", "name: news"), more)
+		section("listener", append(endpoint(f.web), "console: yes")...), section("queue", "name: sales", "durable: no"), section("topic", "name: news", "durable: no"), more)
 	for range sites {
 		f.addSite(f.uplinks)
 	}
@@ -143,7 +143,7 @@ func (f *fleet) addSite(uplink *proxy) {
 	id, address := fmt.Sprint("Shop", len(f.sites)), freeAddress()
 	sections := []string{section("listener", endpoint(address)...),
 		section("connector", append(endpoint(uplink.Addr().String()), "role: edge")...),
-		section("queue", "name: "+id+".sales", "forwardTo: sales"), section("topic", "name: "+id+".prices")}
+		section("queue", "name: "+id+".sales", "forwardTo: sales", "durable: no"), section("topic", "name: "+id+".prices", "durable: no")}
 	if f.secondSource != nil {
 		sections = append(sections, section("sharedConfiguration", "from: Hub, Hub2"))
 	}
