@@ -25,10 +25,15 @@ func (h releaseHost) Charge(bytes int64) { h.book().Charge(&h.l.linkAccount, byt
 
 func (h releaseHost) IsDequeued(message uint64) bool { return h.l.n.q.Leaving(queue.Seq(message)) }
 
-// countsReleases reports whether a repeated release is a failed delivery in the queue d. Without a
-// delivery limit or a redelivery delay, nothing depends on that.
-func countsReleases(d *queue.Definition) bool {
+// tracksReleases reports whether a repeated release has an effect in the queue d.
+func tracksReleases(d *queue.Definition) bool {
 	return d.CountReleases != queue.CountNever && (d.MaxDeliveryAttempts > 0 || d.Backoff.Delay > 0)
+}
+
+// countsReleases reports whether a repeated release is a failed delivery. By default it is one only
+// if the queue does not drop its failed messages (QUEUE 3.11).
+func (n *node) countsReleases(k *core) bool {
+	return n.q.Definition.CountReleases == queue.CountAlways || n.deadLetterAddress(k) != "" || n.keepsFailed(k)
 }
 
 // isClientRelease reports whether a release comes from an application that takes part in no
@@ -42,12 +47,16 @@ func (s *session) isClientRelease(state amqp.Raw) bool {
 
 // failsByRelease records the outcome released, and reports whether it counts as a failed delivery.
 // The delivery must no longer count as unsettled, and its outcome is applied next.
-func (d *delivery) failsByRelease(outcome amqp.Raw) bool {
+func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 	l := d.l
-	return countsReleases(l.n.q.Definition) && 0 < l.releases.Note(releaseHost{l}, clientrule.Released{
+	if !tracksReleases(l.n.q.Definition) {
+		return false
+	}
+	d.repeatedReleases = l.releases.Note(releaseHost{l}, clientrule.Released{
 		Message: uint64(d.seq), Ordinal: l.outcomes, Stage: d.stage,
 		ByApplication: !l.waypoint && !l.consumer.Browse && l.s.isClientRelease(outcome),
 		Stopping:      l.detached || l.e.Drain,
 		Empty:         l.unsettled == 0 && l.e.Credit() == 0,
 	})
+	return d.repeatedReleases > 0 && l.n.countsReleases(k)
 }

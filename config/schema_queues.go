@@ -213,7 +213,7 @@ var queueSettings = []Attribute{
 	{Name: "maxDeliveryAttempts", Type: Integer, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "number of failed deliveries after which a message is moved to the dead-letter queue. 0 means no limit. A delivery fails when it is modified with delivery-failed, rolled back, or unsettled when its link is lost or closed with an error; an orderly close does not count. For releases, see countReleases"},
 	{Name: "countReleases", Type: Enum, Enum: releaseRules, Wire: "string", Default: "auto", Create: true, Update: true,
-		Description: "effect of a consumer's repeated release of a message. auto or always: it counts as a failed delivery; never: it does not count, and the message gets no redeliveryDelay"},
+		Description: "effect of a consumer's repeated release of a message. auto: the message gets the redeliveryDelay, and the release counts as a failed delivery only if the message has a dead-letter queue to go to; never: no delay and no failed delivery; always: both, even if the message is then dropped"},
 	{Name: "ackTimeout", Type: Integer, Unit: milliseconds, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "time within which a consumer must settle or commit its oldest message, in milliseconds. Waiting in the prefetch does not count. A consumer that exceeds it is detached, and its messages return to the queue. 0 means no limit"},
 	{Name: "redeliveryDelay", Type: Integer, Unit: milliseconds, Wire: "long", Default: int64(0), Create: true, Update: true,

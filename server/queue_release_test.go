@@ -10,7 +10,7 @@ import (
 	"github.com/Azure/go-amqp"
 )
 
-// A repeated release is a failed delivery, and only deadLetterAddress: none drops the message (QUEUE 3.11, 3.16).
+// A repeated release drops a message only with countReleases: always and deadLetterAddress: none (QUEUE 3.11, 3.16).
 func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
 	t.Parallel()
 	const kept, waiting, moved, dropped = "kept", "waiting", "moved", "dropped"
@@ -36,7 +36,8 @@ func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
 		{"other selector", toDead, topic + section("subscription", "topic: dead", "name: s", "selector: absent = 1"), waiting, 2},
 		{"ring with space", toDead, section("queue", "name: dead", "maxCount: 1", "limitPolicy: ring"), moved, 2},
 		{"never", "countReleases: never\nredeliveryDelay: 1h\n" + toDead, queue, kept, 0},
-		{"none", "deadLetterAddress: none", "", dropped, 2},
+		{"none", "deadLetterAddress: none", "", kept, 0},
+		{"always, with none", "countReleases: always\ndeadLetterAddress: none", "", dropped, 2},
 		{"always, with a queue", "countReleases: always\n" + toDead, queue, moved, 2},
 		{"always, without subscriptions", "countReleases: always\n" + toDead, topic, waiting, 2},
 	} {
@@ -87,6 +88,20 @@ func (c *topicClient) releaseRepeatedly(consumer *amqp.Receiver, times int) (cou
 		}
 	}
 	return count
+}
+
+func TestUncountedReleaseGetsAGrowingDelay(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+section("topic", "name: news", "maxDeliveryAttempts: 1", "redeliveryDelay: 1", "redeliveryDelayMultiplier: 3600000"))
+	c := newTopicClient(t, r, "l", "c")
+	consumer := c.subscribe("news", &amqp.ReceiverOptions{Credit: 20})
+	c.publish("news", 1)
+	c.releaseRepeatedly(consumer, 3)
+	c.publish("news", 2)
+	c.expect(consumer, 2)
+	if got := r.manage("query --type subscription scheduledCount"); !strings.Contains(got, `"scheduledCount": 1`) {
+		t.Errorf("the released message is not delayed in its non-durable subscription: %s", got)
+	}
 }
 
 func TestReleaseRuleIsUpdatedAndStored(t *testing.T) {

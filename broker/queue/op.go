@@ -121,9 +121,9 @@ type ReleaseRule uint8
 
 // The rules.
 const (
-	CountRepeated ReleaseRule = iota // counts
+	CountRepeated ReleaseRule = iota // counts unless the queue drops its failed messages
 	CountNever                       // never counts, and the message gets no redelivery delay
-	CountAlways                      // the same as CountRepeated; stored definitions have it
+	CountAlways                      // counts, even if the message is then dropped
 )
 
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults
