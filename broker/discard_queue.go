@@ -53,7 +53,8 @@ func (k *core) deadLetterSource(name string) *node {
 	if source == "" {
 		return nil
 	}
-	if n := k.lookupConfigured(source); n != nil && n.usesDefaultDeadLetters(k) && !n.keepsFailed(k) {
+	// Only the exact name counts: "acme/.dead" is a tenant's, although its source is a spelling of "acme".
+	if n := k.lookupConfigured(source); n != nil && n.usesDefaultDeadLetters(k) && n.deadLetterAddress(k) == name {
 		return n
 	}
 	return nil

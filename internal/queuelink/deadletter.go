@@ -11,7 +11,7 @@ import (
 // records that, so every router can apply policy to the name, whoever has created the queue.
 const (
 	deadLetterSuffix = ".dead"   // follows the name of a queue
-	deadLetterMark   = "/$dead/" // stands between a topic and the name of its subscription
+	deadLetterMark   = ".$dead/" // follows a subscription's topic; a leading slash would move the topic "acme" into the space of the tenant acme
 )
 
 // These escapes keep a subscription's dead-letter queue from looking like a subscription, a

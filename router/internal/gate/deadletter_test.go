@@ -16,9 +16,9 @@ func TestTapOfADeadLetterQueueNeedsItsSource(t *testing.T) {
 		{"orders*", "orders.dead", true},
 		{"orders.dead", "orders.dead", true},
 		{"${user}", "orders.dead", false},
-		{"news*", "news/$dead/billing", false},
-		{"news*", "news/$dead/app/d", true},
-		{"news.%*", "news.%23/$dead/app/d", false},
+		{"news*", "news.$dead/billing", false},
+		{"news*", "news.$dead/app/d", true},
+		{"news.%*", "news.%23.$dead/app/d", false},
 	} {
 		who := Principal{User: "orders.dead", Rights: &Rights{Sources: address.NewList([]string{c.item})}}
 		if got := who.MayWatch(c.name); got != c.want {

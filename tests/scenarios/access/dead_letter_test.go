@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -12,7 +13,7 @@ import (
 // QUEUE 3.19.
 func TestDeadLetterQueueNeedsTheRightToItsSource(t *testing.T) {
 	t.Parallel()
-	const declared, ofClient = "events.eu/$dead/billing", "events.eu/$dead/app/d"
+	const declared, ofClient = "events.eu.$dead/billing", "events.eu.$dead/app/d"
 	for _, c := range []struct {
 		dead, rights string
 		opens        bool
@@ -24,7 +25,7 @@ func TestDeadLetterQueueNeedsTheRightToItsSource(t *testing.T) {
 		{"orders.dead", `"sources": "orders.dead"`, true},
 		{declared, `"sources": "events.*"`, false},
 		{declared, `"sources": "events.*, events.eu::billing"`, true},
-		{ofClient, `"sources": "events.eu/*"`, false},
+		{ofClient, `"sources": "events.eu.*"`, false},
 		{ofClient, `"sources": "events.*", "clientIds": "other"`, false},
 		{ofClient, `"sources": "events.*", "clientIds": "app"`, true},
 	} {
@@ -104,4 +105,25 @@ func TestTenantPaysForItsDeadLettersOrTurnsThemOff(t *testing.T) {
 		operator.Await("queue", "acme/q", Attributes{"msgDepth": 0})
 		s.Receiver("q.dead").ExpectOnly("kept")
 	})
+}
+
+func TestTenantGetsNoDeadLettersOfASourceThatIsNamedLikeIt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ sections, source, guess string }{
+		"subscription": {TopicSection("acme") + Section("subscription", Attributes{"name": "acme::audit"}), "acme::audit", "$dead/audit"},
+		"queue":        {QueueSection("acme") + Section("queueTemplate", Attributes{"prefix": "*"}), "acme", ".dead"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, c.sections)
+			port := r.Listener(Attributes{"multiTenant": true, "policyVhost": "acme"})
+			Start(r)
+			l := Dial(t, port).Session().Receiver(c.guess)
+			l.ExpectAttached()
+			r.Publish("acme", "m")
+			r.Connect(t).Receiver(c.source).Fetch("m").Settle(StateRejected)
+			time.Sleep(time.Second)
+			l.ExpectOnly()
+			r.ExpectQueued(queuelink.DeadLetterName(c.source), "m")
+		})
+	}
 }

@@ -40,8 +40,8 @@ func TestRejectedMessageSurvivesInTheDefaultDeadLetterQueue(t *testing.T) {
 		"queue":                 {QueueSection("q"), "q", "q", "q.dead", nil},
 		"queue of a template":   {Section("queueTemplate", Attributes{"prefix": "jobs", "maxTtl": 2000}), "jobs.1", "jobs.1", "jobs.1.dead", nil},
 		"template in memory":    {QueueSection("q") + Section("queueTemplate", Attributes{"prefix": "*", "durable": false}), "q", "q", "q.dead", nil},
-		"declared subscription": {TopicSection("news") + Section("subscription", Attributes{"name": "news::s"}), "news", "news::s", "news/$dead/s", nil},
-		"durable subscription":  {Section("topicTemplate", Attributes{"prefix": "news"}), "news", "news", "news/$dead/app/d", []LinkOption{DurableSubscriber("d")}},
+		"declared subscription": {TopicSection("news") + Section("subscription", Attributes{"name": "news::s"}), "news", "news::s", "news.$dead/s", nil},
+		"durable subscription":  {Section("topicTemplate", Attributes{"prefix": "news"}), "news", "news", "news.$dead/app/d", []LinkOption{DurableSubscriber("d")}},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			host := Interior(t, "A", StoreSection(t), c.sections)
@@ -175,7 +175,7 @@ func TestDeadLetterQueueOutlivesItsSourceAndReturnsAfterItsDeletion(t *testing.T
 func TestSubscribersDeadLetterQueueEndsWhenEmpty(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		const dead = "news/$dead/app/d"
+		const dead = "news.$dead/app/d"
 		r := Standalone(t, StoreSection(t), TopicSection("news"))
 		Start(r)
 		l := DialAs(t, r.Clients, "app").Session().Receiver("news", DurableSubscriber("d"))
