@@ -118,17 +118,31 @@ func (n *node) deadLetterTemplate(k *core, name string) *Template {
 }
 
 // deadLetterDefinition returns the definition of the default dead-letter queue, called name, of a
-// queue with the settings source. It has none of the settings that drop messages.
+// queue with the settings source. It has none of the settings that drop dead letters. A template
+// that covers the name sets its limits, so that the name gives a client no more than another would.
 func (k *core) deadLetterDefinition(name string, source *queue.Definition) queue.Definition {
 	d := k.opts.Dynamic // the broker's default limits
 	d.Name, d.Durable, d.Events, d.Lifetime = name, source.Durable, source.Events, queue.Manual
-	if source.MaxSize == 0 || (d.MaxSize > 0 && source.MaxSize > d.MaxSize) {
+	if t, ok := k.templates.Match(name); ok {
+		limits := &t.Definition
+		d.MaxCount, d.FlowStopCount, d.FlowResumeCount = limits.MaxCount, limits.FlowStopCount, limits.FlowResumeCount
+		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = limits.MaxSize, limits.FlowStopSize, limits.FlowResumeSize
+		d.ExpiryAddress = limits.ExpiryAddress // for the messages of limitSentTTL
+	} else if source.MaxSize == 0 || (d.MaxSize > 0 && source.MaxSize > d.MaxSize) {
 		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = source.MaxSize, source.FlowStopSize, source.FlowResumeSize
 	}
 	if s := source.Subscription; source.Lifetime != queue.Manual || (s.Topic != "" && !s.Declared) { // no operator will clean up after such a source
 		d.Lifetime = queue.WithoutLinksOrMessages
 	}
 	return d
+}
+
+// limitSentTTL gives a message that a client sends to a default dead-letter queue the TTL of the
+// queue's template, unless the queue has its own. Dead letters do not get that TTL.
+func (n *node) limitSentTTL(k *core, m *queue.Message) {
+	if d := n.onDemand; d != nil && d.template != nil && d.template.Definition.SetsTTL() && !n.q.Definition.SetsTTL() && n.keepsFailed(k) {
+		d.template.Definition.LimitTTL(m)
+	}
 }
 
 // createFromTemplate creates the queue or topic name of the template t. A consumer of dead letters

@@ -109,6 +109,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 		return e
 	}
 	m.Format = from.format
+	n.limitSentTTL(k, &m)
 	if e := n.prepareMessage(k, &m); e != nil {
 		return e
 	}

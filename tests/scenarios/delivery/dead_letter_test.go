@@ -91,6 +91,25 @@ func TestDeadLetterQueueThatPrecedesItsSourceDropsNothing(t *testing.T) {
 	})
 }
 
+func TestDeadLetterNameEscapesNoLimitOfItsTemplate(t *testing.T) {
+	t.Parallel()
+	for name, first := range map[string]string{"before its source": "jobs.1.dead", "after its source": "jobs.1"} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, StoreSection(t), Section("queueTemplate", Attributes{"prefix": "jobs", "maxCount": 3, "maxSize": 10240, "maxTtl": 20_000, "limitPolicy": "ring"}))
+			Start(r)
+			r.ExpectQueued(first)
+			r.Publish("jobs.1", "failed")
+			rejectNext(t, r, "jobs.1", "failed")
+			r.Publish("jobs.1.dead", "sent")
+			r.Agent(t).Await("queue", "jobs.1.dead", Attributes{"msgDepth": 2, "maxCount": 3, "maxSize": 10240, "limitPolicy": "reject"})
+			crashAfter(0, r)
+			r.Publish("jobs.1.dead", "sent after a restart")
+			time.Sleep(time.Minute)
+			r.ExpectQueued("jobs.1.dead", "failed")
+		})
+	}
+}
+
 func TestCrashingConsumerLosesNoPrefetchedMessage(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
