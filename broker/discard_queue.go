@@ -149,8 +149,12 @@ func (n *node) limitSentTTL(k *core, m *queue.Message) {
 // may come before the first one, and even before their source, so the name of a default dead-letter
 // queue gets such a queue. creator is as for findOrCreate.
 func (k *core) createFromTemplate(t *Template, name string, creator *quota.Account) (*node, *amqp.Error) {
-	if source := k.deadLetterSource(name); source != nil && source.role == queue.Live && source.handoverDeadline == 0 {
+	switch source := k.deadLetterSource(name); {
+	case source != nil && source.role == queue.Live && source.handoverDeadline == 0:
 		return source.createDeadLetterQueue(k)
+	case t.Definition.Topic.Enabled && (source != nil || strings.Contains(name, queuelink.DeadLetterMark)): // a topic would block the dead letters
+		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
+			"there is no dead-letter queue %q yet: attach again when its source %q exists at this broker", name, queuelink.DeadLetterSource(name))}
 	}
 	d := t.Definition
 	d.Name = name

@@ -10,8 +10,10 @@ import (
 // The name of a default dead-letter queue says whose it is (QUEUE 3.19). No store or directory
 // records that, so every router can apply policy to the name, whoever has created the queue.
 const (
-	deadLetterSuffix = ".dead"   // follows the name of a queue
-	deadLetterMark   = ".$dead/" // follows a subscription's topic; a leading slash would move the topic "acme" into the space of the tenant acme
+	deadLetterSuffix = ".dead" // follows the name of a queue
+	// DeadLetterMark stands between a topic and the name of its subscription. With a leading slash,
+	// the dead letters of the topic "acme" would be in the address space of the tenant acme.
+	DeadLetterMark = ".$dead/"
 )
 
 // These escapes keep a subscription's dead-letter queue from looking like a subscription, a
@@ -37,7 +39,7 @@ func DeadLetterName(source string) string {
 	if start, ok := strings.CutSuffix(rest, "."); ok { // an address loses its last separator
 		rest = start + "%2E"
 	}
-	return escapeDeadLetterPart(address.Plain(topic)) + deadLetterMark + rest
+	return escapeDeadLetterPart(address.Plain(topic)) + DeadLetterMark + rest
 }
 
 // DeadLetterSource returns the name of the queue or subscription whose default dead-letter queue
@@ -47,7 +49,7 @@ func DeadLetterSource(name string) string {
 		return ""
 	}
 	name = address.Plain(name)
-	if topic, rest, ok := strings.Cut(name, deadLetterMark); ok {
+	if topic, rest, ok := strings.Cut(name, DeadLetterMark); ok {
 		mark := DeclaredMark
 		if strings.Contains(rest, "/") {
 			mark = SubscriptionMark

@@ -91,6 +91,23 @@ func TestDeadLetterQueueThatPrecedesItsSourceDropsNothing(t *testing.T) {
 	})
 }
 
+func TestTopicTemplateCreatesNoTopicForAnEarlyReaderOfDeadLetters(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const dead = "news.eu.$dead/app/d"
+		r := Standalone(t, StoreSection(t), Section("topicTemplate", Attributes{"prefix": "news"}))
+		Start(r)
+		r.Connect(t).Receiver(dead).ExpectRefusalWith(amqp.ErrCondNotFound, "no dead-letter queue")
+		l := DialAs(t, r.Clients, "app").Session().Receiver("news.eu", DurableSubscriber("d"))
+		l.ExpectAttached()
+		reader := r.Connect(t).Receiver(dead)
+		reader.ExpectAttached()
+		r.Publish("news.eu", "m")
+		l.Fetch("m").Settle(StateRejected)
+		reader.Fetch("m")
+	})
+}
+
 func TestDeadLetterNameEscapesNoLimitOfItsTemplate(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]string{"before its source": "jobs.1.dead", "after its source": "jobs.1"} {
