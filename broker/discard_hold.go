@@ -16,9 +16,10 @@ import (
 
 // heldMessages are the dead letters of one queue that wait until their destination can accept them.
 // The dead-letter and expiry addresses have separate lines, so that neither blocks the other.
+// So have the dead letters that a topic's subscriptions did not want, because they may want others.
 type heldMessages struct {
-	lines    [2]heldLine
-	prunedAt int64 // core.ticks when the lines were last cleared of messages that have left the queue
+	lines    [3]heldLine // dead letters, expired messages and unwanted dead letters
+	prunedAt int64       // core.ticks when the lines were last cleared of messages that have left the queue
 }
 
 // A heldLine is a queue's FIFO list of the expired or dead-lettered messages that wait because
@@ -31,9 +32,10 @@ type heldLine struct {
 
 // An obstacle is why an address cannot take a dead letter yet.
 type obstacle struct {
-	to   string
-	why  string
-	full *node // the queue that lacks space, or nil
+	to       string
+	why      string
+	full     *node // the queue that lacks space, or nil
+	unwanted bool  // a topic with subscriptions has refused this message, and may take the next
 	// blocks predicts whether the obstacle still applies to m, whose payload may be only on disk.
 	// ahead counts the earlier messages for the same address whose payloads are being read.
 	blocks func(k *core, m queue.Message, ahead backlog) bool
@@ -74,13 +76,13 @@ func untilChanged(k *core, n *node, to string, c *cause, why *amqp.Error) obstac
 	if target == nil {
 		return untilCreated(n, to, c, why)
 	}
-	source, destination := n.q.Definition, target.q.Definition
-	return obstacle{to: to, why: why.Description, blocks: func(k *core, _ queue.Message, ahead backlog) bool {
+	source, destination, t := n.q.Definition, target.q.Definition, target.topic
+	hasSubscriptions := func(k *core) bool { return t != nil && (t.count() > 0 || len(t.audiences(k, target)) > 1) }
+	return obstacle{to: to, why: why.Description, unwanted: hasSubscriptions(k), blocks: func(k *core, _ queue.Message, ahead backlog) bool {
 		if n.q.Definition != source || target.q.Definition != destination || target.q.Gone() {
 			return false
 		}
-		t := target.topic
-		return t == nil || ahead.count > 0 || (t.count() == 0 && len(t.audiences(k, target)) == 1)
+		return ahead.count > 0 || !hasSubscriptions(k)
 	}}
 }
 
@@ -243,6 +245,9 @@ func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacl
 	}
 	k.discards.heldDescriptions += len(c.description)
 	line, before := d.held.lineFor(c), n.q.CountAside()
+	if o.unwanted {
+		line = &d.held.lines[2]
+	}
 	line.obstacle, line.messages = o, append(line.messages, discardedMessage{seq, c})
 	n.q.SetAside(seq)
 	if n.q.CountAside() == before { // the message was held before, so obstacle.blocks predicted wrongly

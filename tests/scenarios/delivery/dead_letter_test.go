@@ -270,6 +270,31 @@ func TestDeadLetterWaitsUntilItsDestinationCanTakeIt(t *testing.T) {
 	}
 }
 
+func TestWantedDeadLetterPassesThoseThatNoSubscriptionWants(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), Section("queue", Attributes{"name": "q", "deadLetterAddress": "dead"}), TopicSection("dead"),
+			Section("subscription", Attributes{"name": "dead::retried", "selector": "JMSXDeliveryCount > 1"}))
+		Start(r)
+		unwanted := Numbers(0, 30)
+		r.Publish("q", append(unwanted, "wanted")...)
+		l := r.Connect(t).Receiver("q")
+		for _, body := range unwanted {
+			l.Fetch(body).Settle(StateRejected)
+		}
+		l.Fetch("wanted").Settle(StateFailed)
+		l.Fetch("wanted").Settle(StateRejected)
+		time.Sleep(100 * time.Millisecond)
+		if depth := r.Query(t, "subscription", "msgDepth")[0]["msgDepth"]; !Matches(depth, 1) {
+			t.Errorf("the subscription has %v messages, want 1", depth)
+		}
+		a := r.Agent(t)
+		a.Await("queue", "q", Attributes{"deadLettersWaiting": len(unwanted)})
+		a.MustCreate("subscription", "dead::all", Attributes{"topic": "dead"})
+		a.Await("subscription", "dead::all", Attributes{"msgDepth": len(unwanted)})
+	})
+}
+
 func TestDeadLetterQueueCountsAgainstItsSourcesUser(t *testing.T) {
 	t.Parallel()
 	for most, waiting := range map[int]int{1: 1, 2: 0} {
