@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // This file has the rule that no deletion, update or move drops messages unless its caller consents
@@ -70,52 +71,142 @@ func (n *node) checkEmpty(k *core) error {
 type lossySetting struct {
 	attributes []string
 	isExact    bool // drops returns the number of messages, and not an upper bound
-	// drops returns how many messages of h are dropped if h, or its topic, changes from was to d.
-	drops func(h *node, was, d *queue.Definition) int64
+	// drops returns how many messages of h, or on their way to it, are dropped by the change c of h
+	// or its topic.
+	drops func(k *core, h *node, c *change) int64
+}
+
+// A change replaces the definition was of a queue or topic with d.
+type change struct {
+	was, d   *queue.Definition
+	incoming backlog // at most what waits in other queues for this one, if d lets it in by dropping messages
 }
 
 var lossySettings = []lossySetting{
-	{[]string{"maxCount", "limitPolicy"}, true, func(h *node, _, d *queue.Definition) int64 {
-		if !d.Ring || d.MaxCount == 0 {
+	{[]string{"maxCount", "limitPolicy"}, true, func(_ *core, h *node, c *change) int64 {
+		if !c.d.Ring || c.d.MaxCount == 0 {
 			return 0
 		}
-		return max(0, h.q.Stats().Count-d.MaxCount)
+		return max(0, h.q.Stats().Count+c.incoming.count-c.d.MaxCount)
 	}},
-	{[]string{"maxSize", "limitPolicy"}, false, func(h *node, _, d *queue.Definition) int64 {
-		if s := h.q.Stats(); d.Ring && d.MaxSize > 0 && s.Size > d.MaxSize {
-			return s.Count
+	{[]string{"maxSize", "limitPolicy"}, false, func(_ *core, h *node, c *change) int64 {
+		if s := h.q.Stats(); c.d.Ring && c.d.MaxSize > 0 && s.Size+c.incoming.size > c.d.MaxSize {
+			return s.Count + c.incoming.count
 		}
 		return 0
 	}},
-	{[]string{"lastValueKey"}, false, func(h *node, was, d *queue.Definition) int64 {
-		if d.LastValueKey == "" || d.LastValueKey == was.LastValueKey {
+	{[]string{"lastValueKey"}, false, func(_ *core, h *node, c *change) int64 {
+		if !c.setsKey() {
 			return 0
 		}
-		return max(0, h.q.Stats().Count-1)
+		return max(0, h.q.Stats().Count+c.incoming.count-1)
 	}},
-	{[]string{"subscriptionExpirySeconds"}, false, func(h *node, was, d *queue.Definition) int64 {
-		from, to := was.Topic.ExpirySeconds, d.Topic.ExpirySeconds
+	{[]string{"slowSubscriberPolicy"}, false, func(_ *core, h *node, c *change) int64 {
+		s := h.q.Stats()
+		if !c.d.Topic.Drop || c.was.Topic.Drop || !exceeds(c.d, s.Count+c.incoming.count, s.Size+c.incoming.size) {
+			return 0
+		}
+		return c.incoming.count
+	}},
+	{[]string{"subscriptionExpirySeconds"}, false, func(_ *core, h *node, c *change) int64 {
+		from, to := c.was.Topic.ExpirySeconds, c.d.Topic.ExpirySeconds
 		if isSooner := to > 0 && (from == 0 || to < from); isSooner && h.isClientSubscription() && !h.hasConsumer() {
 			return h.q.Stats().Count
 		}
 		return 0
 	}},
+	{[]string{"deadLetterAddress"}, false, func(k *core, h *node, c *change) int64 {
+		to := c.d.NamedDeadLetterAddress()
+		if c.d.DeadLetterAddress == c.was.DeadLetterAddress {
+			return 0
+		} else if c.d.DeadLetterAddress == "" && !h.isShortLived(k) {
+			to = queuelink.DeadLetterName(h.q.Definition.Name)
+		}
+		return k.lossAt(to, h.waitingBacklog(func(line *heldLine) bool { return line != h.discards.held.lineFor(causeExpired) }))
+	}},
+	{[]string{"expiryAddress"}, false, func(k *core, h *node, c *change) int64 {
+		if c.d.ExpiryAddress == c.was.ExpiryAddress {
+			return 0
+		}
+		return k.lossAt(c.d.ExpiryAddress, h.waitingBacklog(func(line *heldLine) bool { return line == h.discards.held.lineFor(causeExpired) }))
+	}},
+}
+
+func (c *change) setsKey() bool {
+	return c.d.LastValueKey != "" && c.d.LastValueKey != c.was.LastValueKey
+}
+
+func exceeds(d *queue.Definition, count, size int64) bool {
+	return (d.MaxCount > 0 && count > d.MaxCount) || (d.MaxSize > 0 && size > d.MaxSize)
+}
+
+// letterOverhead bounds the bytes that a dead letter's annotations take, apart from the name of its
+// queue and the description.
+const letterOverhead = 256
+
+// waitingBacklog returns at most how much waits in the selected lines of n for a dead-letter or expiry
+// address, with the annotations that it will get. Behind a waiting expired message, any other
+// message of n may have expired too.
+func (n *node) waitingBacklog(selects func(*heldLine) bool) (all backlog) {
+	overhead := int64(letterOverhead + len(n.q.Definition.Name))
+	for line := range n.discards.held.waiting {
+		if !selects(line) {
+			continue
+		}
+		if s := n.q.Stats(); line == n.discards.held.lineFor(causeExpired) {
+			return backlog{s.Count, s.Size + s.Count*overhead}
+		}
+		for _, h := range line.messages {
+			if m, ok := n.q.Get(h.seq); ok {
+				all = backlog{all.count + 1, all.size + int64(m.Size) + overhead + int64(len(h.cause.description))}
+			}
+		}
+	}
+	return all
+}
+
+// lossAt returns at most how many messages are dropped if the waiting ones are sent to the address
+// to, which is "" for none.
+func (k *core) lossAt(to string, waiting backlog) (count int64) {
+	if to == "" || waiting.count == 0 {
+		return waiting.count
+	}
+	d, depths := k.definitionAt(to), []queue.Stats{{}}
+	if n := k.lookupConfigured(to); n != nil {
+		for _, h := range n.holders() {
+			depths = append(depths, h.q.Stats())
+		}
+	}
+	for _, s := range depths {
+		if d != nil && (d.LastValueKey != "" || ((d.Ring || d.Topic.Drop) && exceeds(d, s.Count+waiting.count, s.Size+waiting.size))) {
+			count = max(count, s.Count+waiting.count)
+		}
+	}
+	return count
 }
 
 // checkRedefinition returns a *LossError if the definition d would drop messages of a queue or
-// topic. A replication log holds only events, whose messages stay in their queues.
-func (n *node) checkRedefinition(d *queue.Definition) error {
-	was := n.q.Definition
-	if was.Role == queue.Log || *d == *was {
+// topic, or messages that wait for it. A replication log holds only events, whose messages stay in
+// their queues.
+func (n *node) checkRedefinition(k *core, d *queue.Definition) error {
+	c := &change{was: n.q.Definition, d: d}
+	if c.was.Role == queue.Log || *d == *c.was {
 		return nil
+	}
+	if (d.Ring && !c.was.Ring) || (d.Topic.Drop && !c.was.Topic.Drop) || c.setsKey() {
+		for _, source := range k.nodes {
+			more := source.waitingBacklog(func(line *heldLine) bool { return !line.unwanted && k.lookupConfigured(line.to) == n })
+			c.incoming = backlog{c.incoming.count + more.count, c.incoming.size + more.size}
+		}
 	}
 	for _, s := range lossySettings {
 		var count int64
 		for _, h := range n.holders() {
-			count += s.drops(h, was, d)
+			count += s.drops(k, h, c)
 		}
 		if count > 0 {
-			return &LossError{s.attributes, fmt.Sprintf("the new %s would drop %s of %s", s.attributes[0], describeLoss(count, s.isExact), n.describe())}
+			loss := describeLoss(count, s.isExact && c.incoming.count == 0)
+			return &LossError{s.attributes, fmt.Sprintf("the new %s would drop %s of %s", s.attributes[0], loss, n.describe())}
 		}
 	}
 	return nil
@@ -133,7 +224,7 @@ func (b *Broker) CheckUpdate(d *queue.Definition) error {
 	k := b.lock()
 	defer k.unlock()
 	if n := k.nodes[d.Name]; n != nil {
-		return n.checkRedefinition(d)
+		return n.checkRedefinition(k, d)
 	}
 	return nil
 }

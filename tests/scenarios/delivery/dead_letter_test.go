@@ -295,6 +295,55 @@ func TestWantedDeadLetterPassesThoseThatNoSubscriptionWants(t *testing.T) {
 	})
 }
 
+// MG 9.3.
+func TestWaitingMessagesAreDroppedOnlyWithConsent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		address, kind, changed string
+		change                 Attributes
+		refusal                string // "" = the change drops nothing
+	}{
+		"none":                    {"deadLetterAddress", "queue", "q", Attributes{"deadLetterAddress": "none"}, "up to 3 messages"},
+		"no expiryAddress":        {"expiryAddress", "queue", "q", Attributes{"expiryAddress": nil}, "up to 3 messages"},
+		"the address of a ring":   {"deadLetterAddress", "queue", "q", Attributes{"deadLetterAddress": "ring"}, "up to 3 messages"},
+		"the default":             {"deadLetterAddress", "queue", "q", Attributes{"deadLetterAddress": nil}, ""},
+		"a ring":                  {"deadLetterAddress", "queue", "dead", Attributes{"limitPolicy": "ring"}, "up to 3 messages"},
+		"a ring for expired ones": {"expiryAddress", "queue", "dead", Attributes{"limitPolicy": "ring"}, "up to 3 messages"},
+		"a ring with space":       {"deadLetterAddress", "queue", "dead", Attributes{"limitPolicy": "ring", "maxCount": 4}, ""},
+		"a lastValueKey":          {"deadLetterAddress", "queue", "dead", Attributes{"lastValueKey": "k"}, "up to 3 messages"},
+		"a topic that drops":      {"deadLetterAddress", "topic", "dead", Attributes{"slowSubscriberPolicy": "drop"}, "up to 3 messages"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			destination := Section(c.kind, Attributes{"name": "dead", "maxCount": 1})
+			if c.kind == "topic" {
+				destination += Section("subscription", Attributes{"name": "dead::s"})
+			}
+			r := Standalone(t, StoreSection(t), Section("queue", Attributes{"name": "q", c.address: "dead", "maxTtl": 5000}), destination,
+				Section("queue", Attributes{"name": "ring", "maxCount": 1, "limitPolicy": "ring"}))
+			Start(r)
+			bodies := Numbers(0, 4)
+			r.Publish("q", bodies...)
+			for _, body := range bodies {
+				if c.address == "deadLetterAddress" {
+					rejectNext(t, r, "q", body)
+				}
+			}
+			time.Sleep(10 * time.Second)
+			a := r.Agent(t)
+			if c.refusal != "" {
+				if reply := a.Do("UPDATE", c.kind, c.changed, c.change); !strings.Contains(fmt.Sprint(reply), c.refusal) {
+					t.Fatalf("the reply is %v, want a refusal with %q", reply, c.refusal)
+				}
+				time.Sleep(time.Second)
+				a.Await("queue", "q", Attributes{"msgDepth": 3})
+				c.change["ifEmpty"] = false
+			}
+			a.Must("UPDATE", c.kind, c.changed, c.change)
+			a.Await("queue", "q", Attributes{"msgDepth": 0})
+		})
+	}
+}
+
 func TestDeadLetterQueueCountsAgainstItsSourcesUser(t *testing.T) {
 	t.Parallel()
 	for most, waiting := range map[int]int{1: 1, 2: 0} {
