@@ -51,25 +51,58 @@ func (g *VhostGroup) userItemWarnings(claims bool) (texts []string) {
 	return texts
 }
 
-// subscriptionWarnings names the sources that match one of the subscription sections, but do not open it (QUEUE 7.13). A tenant's sources
-// lack the name of its vhost.
-func (g *VhostGroup) subscriptionWarnings(vhost string, subscriptions []*Entity) (texts []string) {
+// A guardedKind is a kind of queue that a wildcard among the sources does not open by itself (QUEUE 3.19, 7.13).
+type guardedKind struct {
+	names   []string // those in the configuration
+	lacks   func(sources *address.List, name, user string) bool
+	warning string // the format for a name that an item does not open
+}
+
+func (c *Config) guardedKinds() []guardedKind {
+	subscriptions := guardedKind{lacks: queuelink.LacksDeclared,
+		warning: "does not open declared subscriptions, such as '%s': list those that the group consumes"}
+	for _, e := range c.declaredSubscriptions() {
+		subscriptions.names = append(subscriptions.names, e.Str("name"))
+	}
+	deadLetters := guardedKind{warning: "does not open '%s', which has the name of a default dead-letter queue: list that name if the group consumes it",
+		lacks: func(sources *address.List, name, user string) bool {
+			source := queuelink.DeadLetterSource(name)
+			return !sources.HasExactly(name) && !sources.Has(source, user)
+		}}
+	for _, e := range slices.Concat(c.Of("queue"), c.Of("queueTemplate"), c.Of("topic"), c.Of("topicTemplate")) {
+		names := []string{e.Str("deadLetterAddress"), e.Str("expiryAddress")}
+		if e.Type.Name == "queue" {
+			names = append(names, e.Str("name"))
+		}
+		for _, name := range names {
+			isTopic := func(topic *Entity) bool { return topic.Str("name") == name }
+			if queuelink.DeadLetterSource(name) != "" && !slices.ContainsFunc(c.Of("topic"), isTopic) {
+				deadLetters.names = append(deadLetters.names, address.Plain(name))
+			}
+		}
+	}
+	return []guardedKind{subscriptions, deadLetters}
+}
+
+// guardedWarnings names the sources that match a guarded queue of the configuration, but do not open it. A tenant's sources lack the name of its vhost.
+func (g *VhostGroup) guardedWarnings(vhost string, kinds []guardedKind) (texts []string) {
 	for _, attr := range []string{"sources", "sourcePattern"} {
 		all := listOf(attr, g.List(attr)...)
 		for _, item := range g.List(attr) {
 			list := listOf(attr, item)
-			withholds := func(name string) bool {
-				users := []string{""}
-				if strings.Contains(item, address.UserToken) { // any word may be a user's name
-					users = append(address.Pattern(name).Tokens(), g.List("users")...)
+			for _, kind := range kinds {
+				withholds := func(name string) bool {
+					users := []string{""}
+					if strings.Contains(item, address.UserToken) { // any word may be a user's name
+						users = append(address.Pattern(name).Tokens(), g.List("users")...)
+					}
+					return slices.ContainsFunc(users, func(user string) bool { return list.Has(name, user) && kind.lacks(all, name, user) })
 				}
-				return slices.ContainsFunc(users, func(user string) bool { return list.Has(name, user) && queuelink.LacksDeclared(all, name, user) })
-			}
-			for _, e := range subscriptions {
-				name := e.Str("name")
-				if own, ofTenant := strings.CutPrefix(name, vhost+"/"); withholds(name) || (ofTenant && withholds(own)) {
-					texts = append(texts, fmt.Sprintf("%s: '%s' does not open declared subscriptions, such as '%s': list those that the group consumes", attr, item, name))
-					break
+				for _, name := range kind.names {
+					if own, ofTenant := strings.CutPrefix(name, vhost+"/"); withholds(name) || (ofTenant && withholds(own)) {
+						texts = append(texts, fmt.Sprintf("%s: '%s' "+kind.warning, attr, item, name))
+						break
+					}
 				}
 			}
 		}

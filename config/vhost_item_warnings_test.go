@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// CFG P19, P20, QUEUE 7.13.
+// CFG P19, P20, QUEUE 3.19, 7.13.
 func TestMisleadingPolicyItemsAreNamed(t *testing.T) {
 	for group, want := range map[string]string{
 		`"users": "*", "sources": "*, mail.${user}", "targetPattern": "${user}.*"`: "",
@@ -20,8 +20,13 @@ func TestMisleadingPolicyItemsAreNamed(t *testing.T) {
 		`"users": "a", "sources": "events.*"`:                                      "'events.*' does not open",
 		`"users": "events", "sources": "${user}.*"`:                                "'${user}.*' does not open",
 		`"users": "a", "sources": "events.*, events.eu::billing"`:                  "",
+		`"users": "a", "sources": "app.*"`:                                         "'app.*' does not open 'app.dead'",
+		`"users": "a", "sources": "app.*, app.dead"`:                               "",
+		`"users": "a", "sourcePattern": "app.#"`:                                   "",
+		`"users": "a", "sources": "jobs.*"`:                                        "'jobs.*' does not open 'h/jobs.dead'",
 	} {
 		cfg, err := Parse("test.json", FormatJSON, []byte(`[["policy", {"enableVhostPolicy": true}], ["topic", {"name": "h/events.eu"}],
+			["queue", {"name": "app.dead"}], ["queueTemplate", {"prefix": "h/jobs", "deadLetterAddress": "h/jobs.dead"}],
 			["subscription", {"name": "h/events.eu::billing"}], ["vhost", {"hostname": "h", "groups": {"g": {"remoteHosts": "*", `+group+`}}}]]`))
 		if err != nil {
 			t.Fatal(err)

@@ -32,14 +32,14 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 		return append(problems, c.tenantWarnings(nil)...)
 	}
 	vhosts, byName := newVhostsFor(c.Entities), map[string]*Entity{}
-	subscriptions := c.declaredSubscriptions()
+	guarded := c.guardedKinds()
 	for _, e := range all {
 		if vhosts.Add(e) == nil {
 			byName[e.Str("hostname")] = e
 		}
 		for _, g := range e.VhostGroups() {
 			ineffective := g.ineffectiveSettings(e.Bool("allowUnknownUser"), claims)
-			for _, text := range slices.Concat(ineffective, g.userItemWarnings(claims), g.subscriptionWarnings(e.Str("hostname"), subscriptions)) {
+			for _, text := range slices.Concat(ineffective, g.userItemWarnings(claims), g.guardedWarnings(e.Str("hostname"), guarded)) {
 				note(e, "groups", "'%s' %s", g.Name, text)
 			}
 		}
