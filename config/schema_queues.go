@@ -191,7 +191,7 @@ var lifetimePolicies = []string{"manual", "delete-on-close", "delete-on-no-links
 // differs from 0.
 var queueSettings = []Attribute{
 	{Name: "durable", Type: Boolean, Wire: "boolean", Create: true,
-		Description: "whether the queue is stored on disk. Each message is then stored before it is accepted, and survives a restart or a crash. Defaults to true if the broker has a dataDir"},
+		Description: "whether the queue is stored on disk. Each message is then stored before it is accepted, and survives a restart or a crash. A queue is durable unless this is false"},
 	{Name: "maxCount", Type: Integer, Wire: "long", Create: true, Update: true,
 		Description: "maximum number of messages in the queue. If 0 or not set, there is no limit"},
 	{Name: "maxSize", Type: Integer, Wire: "long", Create: true, Update: true, Amount: true,

@@ -40,7 +40,7 @@ func Qdmanage(version string) *cli.Command {
 	var ttl cli.Seconds
 	messageFlags := cli.NewFlags()
 	messageFlags.IntVar(&messages.Count, "count", 1, "send each body `N` times, or receive N messages; 0 receives until interrupted (default 1)")
-	messageFlags.BoolVar(&messages.Durable, "durable", false, "send durable messages, which a queue with a dataDir keeps even through a crash")
+	messageFlags.BoolVar(&messages.Durable, "durable", false, "set the durable flag of the messages; a durable queue stores them either way")
 	messageFlags.Var(&ttl, "ttl", "let sent messages expire after `DURATION`, such as 30s or 5m")
 	messageFlags.BoolVar(&messages.JSON, "json", false, "print each received message with its properties, as one line of JSON")
 	cli.MarkAdded(messageFlags, "count", "durable", "ttl", "json")
