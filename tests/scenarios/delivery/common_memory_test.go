@@ -20,8 +20,10 @@ func TestQueuesShareTheMemoryLimit(t *testing.T) {
 	ForEachSenderKind(t, "", func(t *testing.T, kind SenderKind) {
 		Simulate(t, time.Millisecond, func(t *Simulation) {
 			r := Standalone(t, Section("broker", Attributes{"maxMemory": limit}),
-				Section("queue", Attributes{"name": "first", "deadLetterAddress": "second"}), QueueSection("second"), QueueSection("results"),
-				Section("queueTemplate", Attributes{"prefix": "jobs"}), TopicSection("news"), Section("subscription", Attributes{"name": "news::all"}))
+				Section("queue", Attributes{"name": "first", "durable": false, "deadLetterAddress": "second"}),
+				Section("queue", Attributes{"name": "second", "durable": false}), Section("queue", Attributes{"name": "results", "durable": false}),
+				Section("queueTemplate", Attributes{"prefix": "jobs", "durable": false}),
+				Section("topic", Attributes{"name": "news", "durable": false}), Section("subscription", Attributes{"name": "news::all"}))
 			Start(r)
 			s, manager, body := r.Connect(t), r.Agent(t), LargeBody(size)
 			var sent []*Delivery
