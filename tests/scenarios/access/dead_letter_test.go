@@ -115,7 +115,7 @@ func TestTenantGetsNoDeadLettersOfASourceThatIsNamedLikeIt(t *testing.T) {
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			r := Standalone(t, c.sections)
-			port := r.Listener(Attributes{"multiTenant": true, "policyVhost": "acme"})
+			port := r.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"})
 			Start(r)
 			l := Dial(t, port).Session().Receiver(c.guess)
 			l.ExpectAttached()

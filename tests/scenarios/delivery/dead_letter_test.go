@@ -310,8 +310,8 @@ func TestWaitingMessagesAreDroppedOnlyWithConsent(t *testing.T) {
 		"a ring":                  {"deadLetterAddress", "queue", "dead", Attributes{"limitPolicy": "ring"}, "up to 3 messages"},
 		"a ring for expired ones": {"expiryAddress", "queue", "dead", Attributes{"limitPolicy": "ring"}, "up to 3 messages"},
 		"a ring with space":       {"deadLetterAddress", "queue", "dead", Attributes{"limitPolicy": "ring", "maxCount": 4}, ""},
-		"a lastValueKey":          {"deadLetterAddress", "queue", "dead", Attributes{"lastValueKey": "k"}, "up to 3 messages"},
-		"a topic that drops":      {"deadLetterAddress", "topic", "dead", Attributes{"slowSubscriberPolicy": "drop"}, "up to 3 messages"},
+		"a lastValueKey":          {"deadLetterAddress", "queue", "dead", Attributes{"lastValueKey": "k", "maxCount": 4}, "up to 3 messages"},
+		"a topic that drops":      {"expiryAddress", "topic", "dead", Attributes{"slowSubscriberPolicy": "drop"}, "up to 3 messages"},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			destination := Section(c.kind, Attributes{"name": "dead", "maxCount": 1})
@@ -331,14 +331,16 @@ func TestWaitingMessagesAreDroppedOnlyWithConsent(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			a := r.Agent(t)
 			if c.refusal != "" {
-				if reply := a.Do("UPDATE", c.kind, c.changed, c.change); !strings.Contains(fmt.Sprint(reply), c.refusal) {
-					t.Fatalf("the reply is %v, want a refusal with %q", reply, c.refusal)
+				if _, err := a.Update(c.kind, c.changed, c.change); !strings.Contains(fmt.Sprint(err), c.refusal) {
+					t.Fatalf("got %v, want a refusal with %q", err, c.refusal)
 				}
 				time.Sleep(time.Second)
 				a.Await("queue", "q", Attributes{"msgDepth": 3})
 				c.change["ifEmpty"] = false
 			}
-			a.Must("UPDATE", c.kind, c.changed, c.change)
+			if _, err := a.Update(c.kind, c.changed, c.change); err != nil {
+				t.Fatal(err)
+			}
 			a.Await("queue", "q", Attributes{"msgDepth": 0})
 		})
 	}
