@@ -2,9 +2,11 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"qdrouter/broker"
 	"qdrouter/internal/queuelink"
 
 	"github.com/Azure/go-amqp"
@@ -99,8 +101,8 @@ func TestUncountedReleaseGetsAGrowingDelay(t *testing.T) {
 	c.releaseRepeatedly(consumer, 3)
 	c.publish("news", 2)
 	c.expect(consumer, 2)
-	if got := r.manage("query --type subscription scheduledCount"); !strings.Contains(got, `"scheduledCount": 1`) {
-		t.Errorf("the released message is not delayed in its non-durable subscription: %s", got)
+	if all := r.Broker("broker").Queues(); !slices.ContainsFunc(all, func(q broker.QueueInfo) bool { return q.Scheduled == 1 }) {
+		t.Errorf("the released message is not delayed in its non-durable subscription: %+v", all)
 	}
 }
 
