@@ -14,6 +14,14 @@ type sectionHost struct{ a *Agent }
 
 func (h sectionHost) Define(e *config.Entity) (*queue.Definition, error) { return h.a.definitionOf(e) }
 
+func (h sectionHost) DefineWith(e *config.Entity, defaults sections.Defaults) (*queue.Definition, error) {
+	owner := h.a.entity("broker/" + e.Str("broker")).config
+	for name, value := range defaults {
+		owner = sections.WithAttribute(owner, name, value)
+	}
+	return definitionAt(e, owner)
+}
+
 func (sectionHost) Value(d *queue.Definition, attribute string) any {
 	row := &queueRow{QueueInfo: broker.QueueInfo{Definition: *d}}
 	switch d.Role {

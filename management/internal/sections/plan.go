@@ -1,6 +1,9 @@
 package sections
 
 import (
+	"maps"
+	"slices"
+
 	"qdrouter/broker/queue"
 	"qdrouter/config"
 )
@@ -9,7 +12,8 @@ import (
 type Store struct {
 	Broker    string
 	Clustered bool
-	Record    string // the last result of [Plan.Record] that the broker has stored; "" = none
+	Defaults  Defaults // the broker's present ones
+	Record    string   // the last result of [Plan.Record] that the broker has stored; "" = none
 }
 
 // A Plan is one start, reload or retry at one broker.
@@ -26,6 +30,9 @@ type Plan struct {
 // NewPlan returns a plan for a file that was read at readAt, in Unix milliseconds.
 func NewPlan(h Host, s Store, readAt int64) *Plan {
 	r := parseRecord(s.Record)
+	if s.Defaults != nil && !slices.ContainsFunc(r.Defaults, func(d Defaults) bool { return maps.Equal(d, s.Defaults) }) {
+		r.Defaults = append(r.Defaults, s.Defaults)
+	}
 	return &Plan{host: h, broker: s.Broker, clustered: s.Clustered, readAt: readAt, text: r.Shared, record: r}
 }
 
@@ -52,6 +59,7 @@ type Step struct {
 	wanted             *queue.Definition
 	stored             *Queue // the stored queue with the section's name; nil = none
 	digest             string // the digest of wanted
+	recorded           string // the digest to look for in the record
 	failed, superseded bool   // the results of failureOf for the section
 }
 
@@ -61,7 +69,10 @@ func (p *Plan) newStep(e *config.Entity) *Step {
 	s.wanted, s.Err = p.host.Define(e)
 	if s.Err == nil {
 		s.digest = digestOf(*s.wanted)
-		s.failed, s.superseded = p.failureOf(s.wanted, s.stored)
+		if s.recorded = p.recordedDigest(e, s.wanted); s.recorded != s.digest && p.isAsApplied(s.stored) {
+			s.recorded = s.digest // new defaults undo no request here, so they are applied as an edit is
+		}
+		s.failed, s.superseded = p.failureOf(s.wanted, s.recorded, s.stored)
 	}
 	return s
 }

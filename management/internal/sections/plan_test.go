@@ -40,12 +40,12 @@ func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
 		p := NewPlan(h, Store{}, 0)
 		p.NoteFailed(&wanted)
 		h.set(tt.after)
-		if failed, superseded := p.failureOf(&wanted, p.stored()["q"]); !failed || superseded != tt.superseded {
+		if failed, superseded := p.failureOf(&wanted, digestOf(wanted), p.stored()["q"]); !failed || superseded != tt.superseded {
 			t.Errorf("%s: failed %v, superseded %v", name, failed, superseded)
 		}
 		h.set(nil)
 		clear(p.record.Failed) // as a leader of release 0.2.0 does
-		if failed, _ := p.failureOf(&wanted, nil); !failed {
+		if failed, _ := p.failureOf(&wanted, digestOf(wanted), nil); !failed {
 			t.Errorf("%s: the missing queue is not retried after an older leader", name)
 		}
 	}
@@ -64,6 +64,10 @@ func (h fakeHost) set(d *queue.Definition) {
 
 func (fakeHost) Define(e *config.Entity) (*queue.Definition, error) {
 	return &queue.Definition{Name: e.Str("name"), Durable: true, Waypoint: true, Ring: true, MaxCount: e.Int("maxCount"), DeadLetterAddress: e.Str("deadLetterAddress")}, nil
+}
+
+func (h fakeHost) DefineWith(e *config.Entity, _ Defaults) (*queue.Definition, error) {
+	return h.Define(e)
 }
 
 func (fakeHost) Value(d *queue.Definition, attribute string) any {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 
 	"qdrouter/broker/queue"
-	"qdrouter/config"
 )
 
 // A record is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
@@ -22,6 +21,10 @@ type record struct {
 
 	// Shared is the newest shared text that was applied. A record of release 0.4.0 lacks it.
 	Shared storedText `json:"shared,omitzero"`
+
+	// Defaults has each set of defaults that the broker has had, because the digests depend on them. Release 0.5.0 ignores it, and
+	// drops it when it stores a record.
+	Defaults []Defaults `json:"defaults,omitempty"`
 
 	found bool // false for a new store and for one of release 0.1.0
 }
@@ -57,11 +60,4 @@ func digestOf(d queue.Definition) string {
 func (r *record) encode() string {
 	text, _ := json.Marshal(r) // strings and numbers only
 	return string(text)
-}
-
-// Applied returns a function that reports whether the text of a record has a section with that definition as applied.
-// It also returns the record's shared text, or nil.
-func Applied(text string) (func(*queue.Definition) bool, *config.SharedText) {
-	r := parseRecord(text)
-	return func(d *queue.Definition) bool { return r.Digests[d.Name] == digestOf(*d) }, r.Shared.text()
 }

@@ -48,14 +48,14 @@ func (p *Plan) settingsDigest(d *queue.Definition) string {
 	return fmt.Sprintf("%016x", sum.Sum64())
 }
 
-// failureOf reports whether the section with the definition d has failed, and whether a request may have changed its queue q since. q may
-// be nil.
-func (p *Plan) failureOf(d *queue.Definition, q *Queue) (failed, superseded bool) {
+// failureOf reports whether the section with the definition d and that recorded digest has failed, and whether a request may have changed
+// its queue q since. q may be nil.
+func (p *Plan) failureOf(d *queue.Definition, digest string, q *Queue) (failed, superseded bool) {
 	attempt, ok := p.record.Failed[d.Name]
 	if !ok {
 		return p.record.isMarked(d.Name) && q == nil, false
 	}
-	before, failed := strings.CutPrefix(attempt, digestOf(*d))
+	before, failed := strings.CutPrefix(attempt, digest)
 	switch {
 	case !failed:
 		return false, false

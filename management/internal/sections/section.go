@@ -15,6 +15,8 @@ import (
 type Host interface {
 	// Define returns what a section asks its broker to store.
 	Define(section *config.Entity) (*queue.Definition, error)
+	// DefineWith is Define for a broker with other defaults.
+	DefineWith(section *config.Entity, defaults Defaults) (*queue.Definition, error)
 	// Value returns a definition's value of an attribute of its section type.
 	Value(d *queue.Definition, attribute string) any
 	// Lookup returns the present definition of a name, or nil. It need not find bridges.

@@ -37,7 +37,7 @@ func (p *Plan) Start(file []*config.Entity) []*Step {
 func (p *Plan) isFileNewer() bool { return !p.clustered || p.readAt > p.record.ReadAt }
 
 func (p *Plan) isEdited(s *Step) bool {
-	return p.record.Digests[s.wanted.Name] != s.digest && !s.superseded
+	return p.record.Digests[s.wanted.Name] != s.recorded && !s.superseded
 }
 
 func (p *Plan) appliesAtStart(s *Step) bool {

@@ -37,7 +37,7 @@ func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 		changeBrokerDefaults(r)
 		Start(r)
 		time.Sleep(afterExpiry)
-		r.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": "events.dead"})
+		r.Agent(t).Await("topic", "news", Attributes{"subscriptionExpirySeconds": 0, "deadLetterAddress": nil})
 		r.ExpectArchived("news", "kept")
 	}
 	Simulated(t, "restart", func(t *Simulation) { run(t, false) })
@@ -88,6 +88,42 @@ func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
 		c, access := StartClusterAndAccess(t, sections...)
 		leader := c.AwaitLeader()
 		run(t, leader, access, func() *Router {
+			c.ReloadLeaderLast(leader, changeBrokerDefaults)
+			return c.FailOver()
+		})
+	})
+}
+
+func TestEditOfTheBrokersDefaultsUndoesNoRequest(t *testing.T) {
+	t.Parallel()
+	sections := []string{Section("queue", Attributes{"name": "ring", "limitPolicy": "ring", "maxCount": 5}), QueueSection("deleted"), QueueSection("plain")}
+	run := func(t *Simulation, host *Router, editAndRestart func() *Router) {
+		host.Agent(t).ChangeQueue("ring", "maxCount", 5000)
+		host.Agent(t).Must("DELETE", "queue", "deleted", nil)
+		host = editAndRestart()
+		host.Agent(t).Await("queue", "plain", Attributes{"maxSize": 5_000_000})
+		host.Agent(t).Await("queue", "ring", Attributes{"maxCount": 5000})
+		host.AwaitAbsence("queue", "deleted")
+	}
+	for name, apply := range map[string]func(*Router){"restarts": func(*Router) {}, "a reload and restarts": (*Router).Reload} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, append([]string{StoreSection(t)}, sections...)...)
+			Start(r)
+			run(t, r, func() *Router {
+				changeBrokerDefaults(r)
+				apply(r)
+				for range 2 {
+					r.Process.Terminate(t)
+					Start(r)
+				}
+				return r
+			})
+		})
+	}
+	Simulated(t, "a failover", func(t *Simulation) {
+		c, _ := StartClusterAndAccess(t, sections...)
+		leader := c.AwaitLeader()
+		run(t, leader, func() *Router {
 			c.ReloadLeaderLast(leader, changeBrokerDefaults)
 			return c.FailOver()
 		})
