@@ -148,6 +148,9 @@ func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent, 
 	if err != nil {
 		return nil, client.Failf("ValidationError", "%w", err)
 	}
+	if operation == "DELETE" && args["ifEmpty"] == nil { // without it, a router of release 0.5.0 drops the messages
+		args["ifEmpty"] = true
+	}
 	var properties client.Map
 	for _, name := range slices.Sorted(maps.Keys(args)) {
 		properties = append(properties, client.Entry{Key: name, Value: args[name]})

@@ -313,3 +313,29 @@ func TestCreateRepeatsAWarning(t *testing.T) {
 		t.Errorf("%v, output %s, notes %q; want the warning in the output, and the notes %q", err, out, notes, want)
 	}
 }
+
+// A router of release 0.5.0 drops messages unless the request has ifEmpty=yes.
+func TestDeleteDropsMessagesOnlyWithConsent(t *testing.T) {
+	for _, tt := range []struct {
+		entityType string
+		args       []string
+		want       any
+	}{
+		{"queue", nil, true}, {"topic", nil, true}, {"subscription", nil, true}, {"queue", []string{"drain=yes"}, true},
+		{"queue", []string{"ifEmpty=no"}, false}, {"listener", nil, nil},
+	} {
+		r := router{replies: []client.Reply{{Status: client.StatusNoContent, Body: client.Encode(client.Map{})}}}
+		if _, _, err := r.run(t, Options{Type: tt.entityType, Name: "x"}, "", append([]string{"delete"}, tt.args...)...); err != nil {
+			t.Fatal(err)
+		}
+		var got any
+		for _, e := range r.requests[0].Properties {
+			if e.Key == "ifEmpty" {
+				got = e.Value
+			}
+		}
+		if got != tt.want {
+			t.Errorf("%s %v: ifEmpty is %v, want %v", tt.entityType, tt.args, got, tt.want)
+		}
+	}
+}
