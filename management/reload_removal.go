@@ -21,6 +21,7 @@ type removal struct {
 	change
 	subscriptions []change
 	awaited       map[string]config.RouterSet // by name, the other routers to which the shared file gives it
+	problem       string                      // the text with which it is listed while it waits
 	isReplaced    bool                        // the file gives the name to another broker of this router, or to an external one
 }
 
@@ -145,7 +146,31 @@ func (a *Agent) describeKept(rm *removal, v verdict) string {
 	if len(rm.subscriptions) > 0 {
 		kept += " with its subscriptions"
 	}
-	return fmt.Sprintf("%s: %s, so %s until that changes. To delete it now, run %s", rm.key, oneLine(v.keptFor), kept, a.suggest("delete", rm.kind.Name, rm.key))
+	cause, remedy, command := oneLine(v.keptFor), "To delete it now", a.suggest("delete", rm.kind.Name, rm.key)
+	check := a.server.Broker(rm.before.Str("broker")).CheckRetirement(broker.Retirement{Name: rm.before.Str("name")})
+	if loss, hasMessages := errors.AsType[*broker.LossError](check); hasMessages {
+		if _, isNamed := errors.AsType[*broker.LossError](v.keptFor); !isNamed {
+			cause += ", and " + oneLine(loss)
+		}
+		remedy, command = remedy+" and drop its messages", command.Words("ifEmpty=no")
+	}
+	return fmt.Sprintf("%s: %s, so %s until that changes. %s, run %s", rm.key, cause, kept, remedy, command)
+}
+
+// listKept lists a removal that waits, or updates its text.
+func (a *Agent) listKept(rm *removal, v verdict) {
+	if text := a.describeKept(rm, v); text != rm.problem {
+		rm.problem = text
+		a.listUnapplied(rm.change, text)
+	}
+}
+
+// awaitRemoval has retryWaiting complete a removal.
+func (a *Agent) awaitRemoval(rm *removal, v verdict) {
+	a.keepSubscriptions(rm)
+	a.listKept(rm, v)
+	a.entities.waiting.removals[rm.key] = rm
+	a.watchWaiting()
 }
 
 // reportRemoval adds a verdict to the result of a reload or dry run. A queue that is kept ends with
@@ -189,10 +214,7 @@ func (a *Agent) remove(r *Reload, rm *removal) (removed bool) {
 	}
 	a.reportRemoval(r, rm, v)
 	if v.keptFor != nil {
-		a.keepSubscriptions(rm)
-		a.listUnapplied(rm.change, a.describeKept(rm, v))
-		a.entities.waiting.removals[rm.key] = rm
-		a.watchWaiting()
+		a.awaitRemoval(rm, v)
 		return false
 	}
 	for _, c := range rm.parts() {

@@ -255,3 +255,19 @@ func TestStartCreatesAQueueThatItsSectionHasNotHadYet(t *testing.T) {
 		r.Agent(t).Await("queue", "q", Attributes{"durable": true})
 	})
 }
+
+func TestProblemOfARemovalHasTheCurrentCauseAndACommandThatWorks(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Edge(t, "shop", StoreSection(t), QueueSection("q"))
+		Start(r)
+		s := r.Connect(t)
+		s.Receiver("q").ExpectAttached()
+		r.ReplaceSection(QueueSection("q"), "")
+		r.Reload()
+		awaitWaiting(r, "has consumers, so the queue is kept until that changes. To delete it now, run qdmanage")
+		r.Publish("q", "a", "b")
+		awaitWaiting(r, "has 2 messages, so the queue is kept until that changes. To delete it now and drop its messages, run qdmanage")
+		awaitWaiting(r, "/q ifEmpty=no")
+	})
+}
