@@ -13,6 +13,7 @@ import (
 type NameHosts struct {
 	fixed    map[string][]*sharedSection // by name
 	variable map[string][]*sharedSection // those with ${router}, by their name with idMark in its place
+	targets  []string                    // the values of forwardTo, with idMark in place of ${router}
 }
 
 // idMark stands for a router's id in a name.
@@ -20,7 +21,7 @@ const idMark = "ROUTER0ID0MARK"
 
 // NameHosts reads the names of t, which may be nil.
 func (t *SharedText) NameHosts() NameHosts {
-	h := NameHosts{map[string][]*sharedSection{}, map[string][]*sharedSection{}}
+	h := NameHosts{fixed: map[string][]*sharedSection{}, variable: map[string][]*sharedSection{}}
 	if t == nil {
 		return h
 	}
@@ -36,6 +37,9 @@ func (t *SharedText) NameHosts() NameHosts {
 				index = h.variable
 			}
 			index[name] = append(index[name], s)
+			if to := e.Str("forwardTo"); to != "" {
+				h.targets = append(h.targets, address.Plain(to))
+			}
 		}
 	}
 	return h
@@ -48,18 +52,31 @@ func (h NameHosts) Of(name string) (routers RouterSet) {
 		routers = append(routers, s.routers...)
 	}
 	for form, sections := range h.variable {
-		start, marks := strings.Index(form, idMark), strings.Count(form, idMark)
-		length := len(idMark) + (len(name)-len(form))/marks
-		if length <= 0 || start+length > len(name) {
-			continue
-		}
-		id := name[start : start+length]
-		if strings.ReplaceAll(form, idMark, id) == name && slices.ContainsFunc(sections, func(s *sharedSection) bool { return s.selects(id) }) {
+		if id := idIn(name, form); id != "" && slices.ContainsFunc(sections, func(s *sharedSection) bool { return s.selects(id) }) {
 			routers = append(routers, id)
 		}
 	}
 	slices.Sort(routers)
 	return slices.Compact(routers)
+}
+
+// ForwardsTo reports whether a section of the text may forward its messages to a name.
+func (h NameHosts) ForwardsTo(name string) bool {
+	name = address.Plain(name)
+	return slices.ContainsFunc(h.targets, func(form string) bool { return form == name || idIn(name, form) != "" })
+}
+
+// idIn returns the router id that gives name if it replaces each idMark in form, or "".
+func idIn(name, form string) string {
+	start, marks := strings.Index(form, idMark), strings.Count(form, idMark)
+	if marks == 0 {
+		return ""
+	}
+	end := start + len(idMark) + (len(name)-len(form))/marks
+	if end <= start || end > len(name) || strings.ReplaceAll(form, idMark, name[start:end]) != name {
+		return ""
+	}
+	return name[start:end]
 }
 
 // A RouterSet is a list of router ids, in which * stands for any text.

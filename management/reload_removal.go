@@ -21,6 +21,8 @@ type removal struct {
 	change
 	subscriptions []change
 	awaited       map[string]config.RouterSet // by name, the other routers to which the shared file gives it
+	names         config.NameHosts            // those of the broker's shared text
+	leaving       map[string]bool             // the keys of all removed sections; nil if the file has a subscription to this one's topic
 	problem       string                      // the text with which it is listed while it waits
 	isReplaced    bool                        // the file gives the name to another broker of this router, or to an external one
 }
@@ -44,8 +46,10 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		return nil
 	}
 	brokerOf, hosts := map[string]string{}, map[*config.SharedText]config.NameHosts{}
+	subscribed, leaving := map[[2]string]bool{}, map[string]bool{}
 	for _, e := range sections.Listed(file) {
 		brokerOf[e.Str("name")] = e.Str("broker")
+		subscribed[[2]string{e.Str("broker"), e.Str("topic")}] = true
 	}
 	linkedTo := map[string]string{} // by address, the container to which an autoLink sends its messages
 	for _, e := range file.Of("router.config.autoLink") {
@@ -61,15 +65,19 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		other, isInFile := brokerOf[name]
 		target, isLinked := linkedTo[address.Plain(name)]
 		rm.isReplaced = (isInFile && other != owner) || (isLinked && target != owner && c.before.Bool("waypoint"))
-		if topic := topics[[2]string{owner, c.before.Str("topic")}]; topic != nil {
+		leaving[c.key] = true
+		if at := [2]string{owner, c.before.Str("topic")}; topics[at] != nil {
 			delete(removals, c.before)
-			rm, topic.subscriptions = topic, append(topic.subscriptions, c)
+			rm, topics[at].subscriptions = topics[at], append(topics[at].subscriptions, c)
+		} else if !subscribed[at] {
+			rm.leaving = leaving
 		}
 		text := file.SharedTextOf(owner)
 		if _, isRead := hosts[text]; !isRead {
 			hosts[text] = text.NameHosts()
 		}
-		if routers := hosts[text].Of(name); len(routers) > 0 && !isInFile {
+		rm.names = hosts[text]
+		if routers := rm.names.Of(name); len(routers) > 0 && !isInFile {
 			rm.awaited[name] = routers
 		}
 	}
@@ -131,6 +139,8 @@ func (a *Agent) judge(rm *removal) (v verdict) {
 	}
 	v.keptFor = a.server.Broker(owner).CheckRetirement(v.retirement)
 	switch _, hasMessages := errors.AsType[*broker.LossError](v.keptFor); {
+	case rm.kind.Name == "subscription" && v.keptFor == nil && !hasSuccessor:
+		v.keptFor = a.checkFeed(rm)
 	case rm.kind.Name != "queue":
 	case hasMessages && hasSuccessor:
 		v.keptFor, v.drains = nil, true
@@ -138,6 +148,21 @@ func (a *Agent) judge(rm *removal) (v verdict) {
 		v.keptFor = fmt.Errorf("the queue %q has consumers", name)
 	}
 	return v
+}
+
+// checkFeed refuses the removal of a subscription if a forwardTo feeds its topic, and no durable
+// subscription would remain. The topic would drop messages that their source has accepted.
+func (a *Agent) checkFeed(rm *removal) error {
+	owner, topic := rm.before.Str("broker"), rm.before.Str("topic")
+	if rm.leaving == nil {
+		return nil
+	}
+	feed := a.server.Broker(owner).FeedOf(topic)
+	remains := func(name string) bool { return !rm.leaving[owner+"/"+name] }
+	if slices.ContainsFunc(feed.Durable, remains) || !(feed.IsFed || rm.names.ForwardsTo(topic)) {
+		return nil
+	}
+	return fmt.Errorf("a forwardTo feeds the topic %q, which would have no durable subscription", topic)
 }
 
 // describeKept says why a removal waits.
