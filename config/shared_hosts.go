@@ -11,9 +11,10 @@ import (
 
 // A NameHosts has the routers of each queue, topic and subscription of a shared text.
 type NameHosts struct {
-	fixed    map[string][]*sharedSection // by name
-	variable map[string][]*sharedSection // those with ${router}, by their name with idMark in its place
-	targets  []string                    // the values of forwardTo, with idMark in place of ${router}
+	fixed         map[string][]*sharedSection // by name
+	variable      map[string][]*sharedSection // those with ${router}, by their name with idMark in its place
+	subscriptions map[string][]*Entity        // those without ${router}, by topic
+	targets       []string                    // the values of forwardTo, with idMark in place of ${router}
 }
 
 // idMark stands for a router's id in a name.
@@ -21,13 +22,13 @@ const idMark = "ROUTER0ID0MARK"
 
 // NameHosts reads the names of t, which may be nil.
 func (t *SharedText) NameHosts() NameHosts {
-	h := NameHosts{fixed: map[string][]*sharedSection{}, variable: map[string][]*sharedSection{}}
+	h := NameHosts{fixed: map[string][]*sharedSection{}, variable: map[string][]*sharedSection{}, subscriptions: map[string][]*Entity{}}
 	if t == nil {
 		return h
 	}
 	l := &loader{config: &Config{}}
 	for _, s := range l.readSharedSections(t) {
-		entities, _ := l.sharedEntities(t.Name, s, idMark, map[string]bool{})
+		entities, variable := l.sharedEntities(t.Name, s, idMark, map[string]bool{})
 		for _, e := range entities {
 			if !e.HasBroker() || e.IsTemplate() {
 				continue
@@ -37,6 +38,9 @@ func (t *SharedText) NameHosts() NameHosts {
 				index = h.variable
 			}
 			index[name] = append(index[name], s)
+			if topic := address.Plain(e.Str("topic")); e.Type.Name == "subscription" && variable == "" {
+				h.subscriptions[topic] = append(h.subscriptions[topic], e)
+			}
 			if to := e.Str("forwardTo"); to != "" {
 				h.targets = append(h.targets, address.Plain(to))
 			}
@@ -58,6 +62,11 @@ func (h NameHosts) Of(name string) (routers RouterSet) {
 	}
 	slices.Sort(routers)
 	return slices.Compact(routers)
+}
+
+// SubscriptionsOf returns the text's subscriptions to a topic, for any router, except those that use ${router}.
+func (h NameHosts) SubscriptionsOf(topic string) []*Entity {
+	return h.subscriptions[address.Plain(topic)]
 }
 
 // ForwardsTo reports whether a section of the text may forward its messages to a name.

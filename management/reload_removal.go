@@ -124,7 +124,8 @@ func (a *Agent) judge(rm *removal) (v verdict) {
 	v.retirement = broker.Retirement{Name: name, HasSuccessor: hasSuccessor}
 	for _, c := range rm.parts() {
 		part := c.before.Str("name")
-		if routers := rm.awaited[part]; routers != nil && v.queue.Definition.Waypoint && !slices.ContainsFunc(a.otherHosts(owner, part), routers.Has) {
+		if routers := rm.awaited[part]; routers != nil && v.queue.Definition.Waypoint && a.storedAs(c.before) != nil &&
+			!slices.ContainsFunc(a.otherHosts(owner, part), routers.Has) {
 			v.isMoving = true
 			v.keptFor = fmt.Errorf("the shared file gives the %s %q to %s, where it has not arrived", c.kind.Name, part, strings.Join(routers, ", "))
 			return v
@@ -192,6 +193,7 @@ func (a *Agent) listKept(rm *removal, v verdict) {
 
 // awaitRemoval has retryWaiting complete a removal.
 func (a *Agent) awaitRemoval(rm *removal, v verdict) {
+	a.addNewSubscriptions(rm)
 	a.keepSubscriptions(rm)
 	a.listKept(rm, v)
 	a.entities.waiting.removals[rm.key] = rm

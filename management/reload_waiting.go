@@ -10,18 +10,20 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/internal/queuelink"
 	"qdrouter/management/internal/sections"
 )
 
-// A file cannot consent to the loss of messages. Its changes that would cause one wait, and this
-// file completes them when they no longer do (MG 9.3).
+// A file cannot consent to the loss of messages. Its changes that would cause one wait, as does a
+// subscription that its topic's primary lacks. This file completes them when their cause ends (MG 9.3).
 
 // waitingChanges are the changes of the running configuration that wait, by the keys of their
 // sections. A reload starts them again.
 type waitingChanges struct {
-	removals map[string]*removal
-	settings map[string]withheldSection
-	watched  bool // the goroutine of watchWaiting runs
+	removals      map[string]*removal
+	settings      map[string]withheldSection
+	subscriptions map[string]*config.Entity // those that their topic's primary lacks
+	watched       bool                      // the goroutine of watchWaiting runs
 }
 
 // A withheldSection has a setting that would drop messages.
@@ -71,6 +73,14 @@ func (a *Agent) awaitLossless(e *config.Entity) {
 	}
 }
 
+// awaitPrimary has retryWaiting create a subscription that its topic's primary lacks, and returns
+// the reason. At this broker alone it would get no messages, or block the publishers (QUEUE 7.13).
+func (a *Agent) awaitPrimary(e *config.Entity, primary queuelink.Host) error {
+	a.entities.waiting.subscriptions[sectionKey(e)] = e
+	a.watchWaiting()
+	return fmt.Errorf("the publishes of the topic '%s' go to %v, so the subscription is created when that broker has it too, or no longer has the topic", e.Str("topic"), primary)
+}
+
 // watchWaiting starts a goroutine that calls retryWaiting until no change waits, unless one runs.
 // It polls, because a change may wait for messages, for consumers and for another router.
 func (a *Agent) watchWaiting() {
@@ -93,7 +103,7 @@ func (a *Agent) watchWaiting() {
 				a.retryWaiting()
 			}
 			pause = max(retryInterval, 20*time.Since(start)) // thousands of changes must not keep the agent busy
-			watched = len(w.removals)+len(w.settings) > 0
+			watched = len(w.removals)+len(w.settings)+len(w.subscriptions) > 0
 			w.watched = watched
 			a.unlock()
 		}
@@ -105,10 +115,20 @@ func (a *Agent) retryWaiting() {
 	w, plans := &a.entities.waiting, a.newReloadPlans(a.currentConfig)
 	var r Reload
 	var done []change
+	noteApplied := func(key string, before, e *config.Entity) {
+		a.findings.resolve(key, sectionNotApplied)
+		delete(a.entities.unapplied, a.idOf(e))
+		done = append(done, change{a.kindOf(e.Type.Name), key, before, e})
+		r.addDone(done[len(done)-1])
+	}
 	for _, key := range slices.Sorted(maps.Keys(w.settings)) {
 		if e := w.settings[key].section; a.retrySetting(w.settings[key]) {
-			done = append(done, change{a.kindOf(e.Type.Name), key, e, e})
-			r.addDone(done[len(done)-1])
+			noteApplied(key, e, e)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(w.subscriptions)) {
+		if e := w.subscriptions[key]; a.retrySubscription(e) {
+			noteApplied(key, nil, e)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(w.removals)) {
@@ -152,12 +172,25 @@ func (a *Agent) retrySetting(s withheldSection) (applied bool) {
 	if isUnchanged && len(a.applySections([]*config.Entity{e}, sectionSteps{e: {Section: e, Applies: true}})) > 0 {
 		return false
 	}
-	if q = a.storedAs(e); q == nil || !a.matchesSection(&q.Definition, e) {
+	q = a.storedAs(e)
+	return q != nil && a.matchesSection(&q.Definition, e)
+}
+
+// retrySubscription creates a subscription unless its topic's primary still lacks it, and reports
+// whether the section is in force. A request that has created the subscription ends the retries.
+func (a *Agent) retrySubscription(e *config.Entity) (applied bool) {
+	isInService := a.isInService(e.Str("broker"))
+	if isInService && a.core.PrimaryWithout(e.Str("broker"), e.Str("name")) != "" {
 		return false
 	}
-	a.findings.resolve(key, sectionNotApplied)
-	delete(a.entities.unapplied, a.idOf(e))
-	return true
+	delete(a.entities.waiting.subscriptions, sectionKey(e))
+	if !isInService {
+		return false
+	}
+	if q := a.storedAs(e); q != nil {
+		return a.matchesSection(&q.Definition, e)
+	}
+	return len(a.applySections([]*config.Entity{e}, sectionSteps{e: {Section: e, Applies: true}})) == 0
 }
 
 // retryBrokerRemovals removes the brokers that have left the file, and were kept only for their queues.

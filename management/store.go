@@ -74,7 +74,8 @@ type store struct {
 
 func newStore() store {
 	return store{byIdentity: map[string]*entity{}, byName: map[string]*entity{}, count: map[string]int{}, names: config.NewNames(),
-		unapplied: map[sectionID]bool{}, waiting: waitingChanges{removals: map[string]*removal{}, settings: map[string]withheldSection{}}}
+		unapplied: map[sectionID]bool{}, waiting: waitingChanges{removals: map[string]*removal{}, settings: map[string]withheldSection{},
+			subscriptions: map[string]*config.Entity{}}}
 }
 
 // add gives e the next number and adds it to the list and all indexes.

@@ -1,10 +1,14 @@
 package shared
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"qdrouter/internal/problem"
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -27,5 +31,123 @@ func TestFedTopicKeepsItsLastSubscriptions(t *testing.T) {
 		hub.PublishShared(4, topic)
 		shop.AwaitAbsence("queue", "shop1.prices::label")
 		expectNoProblem(shop, problem.ReloadFailed)
+	})
+}
+
+// movingPrices is a topic at Hub, with a subscription whose backlog makes a move wait.
+const movingPrices = "topic { name: prices; routers: Hub }\nsubscription { name: prices::old; routers: Hub }\n"
+
+func atHub2(text string) string { return strings.ReplaceAll(text, "routers: Hub ", "routers: Hub2 ") }
+
+// startHubs starts the source Hub and its follower Hub2, and publishes the message "backlog" to prices.
+func startHubs(t *Simulation, sections ...string) (hub, hub2 *Router) {
+	hub = Interior(t, "Hub", StoreSection(t)).Serve(1, append(sections, movingPrices)...)
+	hub2 = Interior(t, "Hub2", StoreSection(t)).Join(hub).Follow(hub)
+	Start(hub, hub2)
+	AwaitSerial(1, hub2)
+	hub2.AwaitOnline(hub)
+	hub2.Publish("prices", "backlog")
+	return hub, hub2
+}
+
+// awaitOwn waits until a router has a number of entities. A READ would also find those of other routers.
+func awaitOwn(r *Router, entityType string, count int) {
+	r.T.Helper()
+	var rows []Attributes
+	rig.Eventually(r.T, Patience, func() bool {
+		rows = r.Query(r.T, entityType, "name")
+		return len(rows) == count
+	}, func() string {
+		return fmt.Sprintf("router %s has %v, want %d of type %s", r.ID, rows, count, entityType)
+	})
+}
+
+func TestSubscriptionThatIsAddedToAMovingTopicBlocksNoPublisher(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		section, subscription string
+		collects              bool
+	}{
+		"fixed name":    {"subscription { name: prices::new; routers: Hub2 }", "prices::new", true},
+		"variable name": {"subscription { name: prices::${router}; routers: Hub2 }", "prices::Hub2", false},
+	} {
+		for when, isLater := range map[string]bool{"with the move": false, "later": true} {
+			Simulated(t, name+" "+when, func(t *Simulation) {
+				hub, hub2 := startHubs(t)
+				if isLater {
+					hub.PublishShared(2, atHub2(movingPrices))
+					AwaitSerial(2, hub2)
+				}
+				hub.PublishShared(3, atHub2(movingPrices), tt.section)
+				AwaitSerial(3, hub2)
+				time.Sleep(5 * time.Second)
+				hub2.Publish("prices", "during")
+				if tt.collects {
+					expectNoProblem(hub2, problem.ReloadFailed)
+					hub2.ExpectQueued(tt.subscription, "during")
+				} else {
+					awaitProblem(hub2, problem.ReloadFailed, tt.subscription, "is created when that broker has it too")
+				}
+				hub2.ExpectQueued("prices::old", "backlog", "during")
+				awaitOwn(hub, "topic", 0)
+				expectNoProblem(hub2, problem.ReloadFailed)
+				hub2.Publish("prices", "after")
+				hub2.ExpectQueued(tt.subscription, "after")
+			})
+		}
+	}
+}
+
+func TestStartResumesAMoveAndDeletesNothingElse(t *testing.T) {
+	t.Parallel()
+	for name, isWaiting := range map[string]bool{"the move waits": true, "the text changes while the router is stopped": false} {
+		Simulated(t, name, func(t *Simulation) {
+			hub, hub2 := startHubs(t, sales, "queue { name: removed; routers: Hub }")
+			hub.Publish("removed", "kept")
+			moved := atHub2(movingPrices+sales) + "\nsubscription { name: prices::new; routers: Hub2 }"
+			if isWaiting {
+				hub.PublishShared(2, moved)
+				AwaitSerial(2, hub2)
+			}
+			hub.Process.Terminate(t)
+			hub.WriteShared(2, moved)
+			Start(hub)
+			awaitProblem(hub, problem.ReloadFailed, "/prices:", "have 1 message")
+			hub.ExpectQueued("removed", "kept")
+			hub2.Publish("prices", "during")
+			hub2.ExpectQueued("prices::old", "backlog", "during")
+			hub2.ExpectQueued("prices::new", "during")
+			awaitOwn(hub, "topic", 0)
+			awaitOwn(hub, "queue", 1)
+			expectNoProblem(hub, problem.ReloadFailed)
+			expectQueue(hub, "removed", nil)
+			hub.Process.Terminate(t)
+			hub2.Publish("prices", "after")
+			hub2.ExpectQueued("prices::new", "after")
+		})
+	}
+}
+
+func TestNewLeaderResumesAMove(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		topic := strings.ReplaceAll(movingPrices, "routers: Hub ", "routers: A, B, C ")
+		hub2 := Interior(t, "Hub2", StoreSection(t)).Serve(1, topic)
+		c := NewCluster(t, nil)
+		for _, member := range c.Members {
+			member.Join(hub2).Follow(hub2)
+		}
+		Start(append(c.Members, hub2)...)
+		AwaitSerial(1, c.Members...)
+		leader := c.AwaitLeader()
+		leader.Agent(t).Await("queue", "prices::old", nil)
+		time.Sleep(5 * time.Second)
+		hub2.Publish("prices", "backlog")
+		hub2.PublishShared(2, atHub2(movingPrices))
+		AwaitSerial(2, c.Members...)
+		leader = c.FailOver()
+		awaitProblem(leader, problem.ReloadFailed, "/prices:", "have 1 message")
+		hub2.ExpectQueued("prices::old", "backlog")
+		expectNoProblem(leader, problem.ReloadFailed)
+		awaitOwn(leader, "topic", 0)
 	})
 }

@@ -1,0 +1,70 @@
+package management
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/broker/queue"
+	"qdrouter/config"
+	"qdrouter/management/internal/sections"
+)
+
+// A move is a removal whose name the shared file gives to another router (MG 9.3).
+
+// isMove reports whether a removal is a move.
+func (rm *removal) isMove() bool { return rm.awaited[rm.before.Str("name")] != nil }
+
+// addNewSubscriptions gives a topic whose move waits the subscriptions that the shared file has added
+// to it. Its broker usually stays the primary meanwhile, so they can get messages only here. They
+// become parts of the removal.
+func (a *Agent) addNewSubscriptions(rm *removal) {
+	if !rm.isMove() {
+		return
+	}
+	owner := rm.before.Str("broker")
+	for _, e := range rm.names.SubscriptionsOf(rm.before.Str("name")) {
+		e, name := sections.WithAttribute(e, "broker", owner), e.Str("name")
+		if a.isStored(e) || a.core.PrimaryWithout(owner, name) != "" {
+			continue
+		}
+		if err := a.applySubscription(e, payer{}); err != nil {
+			a.warningf("The subscription %s gets no messages until its topic has moved: %s", sectionKey(e), oneLine(err))
+		} else if rm.awaited[name] == nil {
+			rm.awaited[name] = rm.names.Of(name)
+			rm.subscriptions = append(rm.subscriptions, change{a.kindOf("subscription"), sectionKey(e), e, nil})
+		}
+	}
+}
+
+// resumeMoves has retryWaiting complete the moves among a broker's leftovers, whose wait a restart or
+// failover has interrupted. It returns the other leftovers, which only a request deletes.
+func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue.Definition) (others []*queue.Definition) {
+	if a.currentConfig.SharedTextOf(name) == nil {
+		return leftovers
+	}
+	var changes []change
+	for _, d := range leftovers {
+		if k := a.kindOf(sections.TypeOf(d)); sections.IsListed(k.Name) && d.Waypoint && !a.findings.has(findingKey{sectionNotRemoved, name + "/" + d.Name}) {
+			if e, _, err := config.Normalize(k.EntityType, map[string]any{"name": d.Name, "broker": name}); err == nil {
+				changes = append(changes, change{k, sectionKey(e), e, nil})
+			}
+		}
+	}
+	moving := map[string]bool{}
+	q := a.sortQueueChanges(&Reload{}, a.currentConfig, changes)
+	q.eachRemoval(false, func(rm *removal, refusal error) {
+		if refusal != nil || !rm.isMove() {
+			return
+		}
+		recorded := len(rm.subscriptions)
+		a.awaitRemoval(rm, verdict{keptFor: fmt.Errorf("it is moving to %s", strings.Join(rm.awaited[rm.before.Str("name")], ", "))})
+		for _, added := range rm.subscriptions[recorded:] {
+			plan.NoteKept(added.before)
+		}
+		for _, c := range rm.parts() {
+			moving[c.before.Str("name")] = true
+		}
+	})
+	return slices.DeleteFunc(leftovers, func(d *queue.Definition) bool { return moving[d.Name] })
+}
