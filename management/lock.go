@@ -150,16 +150,6 @@ func (m *watchedMutex) Lock() {
 	m.since.Store(new(time.Now()))
 }
 
-// tryLock locks m if it is free. The holder is not watched.
-func (m *watchedMutex) tryLock() bool {
-	select {
-	case m.held <- struct{}{}:
-		return true
-	default:
-		return false
-	}
-}
-
 func (m *watchedMutex) Unlock() {
 	m.since.Store(nil)
 	<-m.held
