@@ -58,7 +58,10 @@ func (a *Agent) describeWithheld(e *config.Entity, loss error, attributes []stri
 	command := a.suggest("update", e.Type.Name, sectionKey(e))
 	if d, err := a.definitionOf(e); err == nil {
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(attributes))) {
-			command = command.Words(fmt.Sprint(name, "=", sectionHost{a}.Value(d, name)))
+			if value := (sectionHost{a}).Value(d, name); value != nil { // a name without a value removes the attribute
+				name = fmt.Sprint(name, "=", value)
+			}
+			command = command.Words(name)
 		}
 	}
 	return fmt.Sprintf("%s %s%s keeps its former value while %s. To accept that loss, run %s",
