@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/internal/problem"
+	"qdrouter/management/internal/sections"
 )
 
 // A broker without a dataDir gets its default store when the first entity needs one (CFG A32).
@@ -63,29 +66,75 @@ func (a *Agent) provideStores(file *config.Config, opened []*entity) error {
 	return nil
 }
 
-// keepsDefaultBroker reports whether a reload's change is the removal of a broker that had no section and
-// has a default store. That broker stays, as it would at a restart, because requests may have given it queues.
-func (a *Agent) keepsDefaultBroker(c change) bool {
-	e := a.entity(c.key)
-	return c.after == nil && !isWritten(c.before) && e != nil && e.config.DefaultStore != ""
+// keepDefaultStores changes a reload's removals of brokers, so that one with a default store stays with
+// default settings while it has entities that no section has given it. A restart would open it too.
+func (a *Agent) keepDefaultStores(changes []change) (rest []change) {
+	for _, c := range changes {
+		if e := a.entity(c.key); c.after == nil && e != nil && e.config.DefaultStore != "" && a.hasOwnEntities(c.before.Str("name")) {
+			if !isWritten(c.before) {
+				continue
+			}
+			c.after, _, _ = config.Normalize(c.kind.EntityType, map[string]any{"name": c.before.Str("name")})
+		}
+		rest = append(rest, c)
+	}
+	return rest
 }
 
-// checkBrokerIsEmpty refuses a request to delete a broker that stores messages, unless it consents.
-// Those messages stay on disk, but no restart brings them back.
-func (a *Agent) checkBrokerIsEmpty(e *entity, req *Request) error {
-	args, err := parseArguments(e.kind, opDelete, req)
+// hasOwnEntities reports whether a broker has a template, queue or topic without a section.
+func (a *Agent) hasOwnEntities(owner string) bool {
+	for e := range a.entities.list.All() {
+		if e.config.IsTemplate() && e.config.Str("broker") == owner && !isWritten(e.config) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(a.server.Broker(owner).Queues(), func(q broker.QueueInfo) bool {
+		d := &q.Definition // a subscription keeps its topic, which counts in its place
+		return (d.Durable || d.Waypoint) && d.Subscription.Topic == "" && !a.hasSection(owner, d)
+	})
+}
+
+func (a *Agent) hasSection(owner string, d *queue.Definition) bool {
+	return a.fileSections(a.kindOf(sections.TypeOf(d)))[owner+"/"+d.Name] != nil
+}
+
+// checkStoredMessages refuses to close a broker whose dataDir has messages in the queues that counts
+// selects. They would stay on disk, but no restart would bring them back.
+func (a *Agent) checkStoredMessages(e *entity, counts func(*queue.Definition) bool) error {
 	name := e.config.Str("name")
-	if err != nil || consents(args) || a.server.Cluster(name) != nil { // deleteBroker refuses a cluster's broker
-		return err
+	if !e.config.Has("dataDir") || a.server.Cluster(name) != nil { // deleteBroker has the refusals for those
+		return nil
 	}
 	var count int64
 	for _, q := range a.server.Broker(name).Queues() {
-		if q.Definition.Durable && q.Definition.Role != queue.Log {
+		if d := &q.Definition; d.Durable && d.Role != queue.Log && counts(d) {
 			count += q.Count
 		}
 	}
 	if count > 0 {
-		return badRequest("The broker '%s' stores %d messages, which nobody could receive until it is created again%s", name, count, howToConsent)
+		return fmt.Errorf("the broker '%s' stores %d messages, which nobody could receive until it is created again", name, count)
+	}
+	return nil
+}
+
+// checkBrokerDeletion is checkStoredMessages for a request, which can consent.
+func (a *Agent) checkBrokerDeletion(e *entity, req *Request) error {
+	args, err := parseArguments(e.kind, opDelete, req)
+	if err != nil || consents(args) {
+		return err
+	}
+	if err := a.checkStoredMessages(e, func(*queue.Definition) bool { return true }); err != nil {
+		return badRequest("%s%s", problem.Capitalize(err.Error()), howToConsent)
+	}
+	return nil
+}
+
+// checkBrokerRemoval is checkStoredMessages for a file. The removals of its sections look after their own queues.
+func (a *Agent) checkBrokerRemoval(e *entity) error {
+	name := e.config.Str("name")
+	err := a.checkStoredMessages(e, func(d *queue.Definition) bool { return !isDraining(d) && !a.hasSection(name, d) })
+	if err != nil {
+		return fmt.Errorf("%w, so it is kept. To close it anyway, run %s", err, a.suggest("delete", "broker", e.identity).Words("ifEmpty=no"))
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ type keptChanges struct {
 	onDisk   map[sectionID]*keptfile.Change
 	touched  []sectionID
 	restored map[sectionID]bool // the entities that the start has created from onDisk, until a request repeats or changes them
+	failed   map[sectionID]bool // the changes that the start could not repeat, which stay on disk for the next start
 	last     uint64             // the highest number of a change
 	hasStore bool               // a broker of this router has had a store
 }
@@ -30,6 +31,7 @@ type keptChanges struct {
 func (c *keptChanges) touch(id sectionID) {
 	c.touched = append(c.touched, id)
 	delete(c.restored, id)
+	delete(c.failed, id)
 }
 
 // touchAll has the changes on disk compared again, after an operation that may have ended any of them.
@@ -149,7 +151,7 @@ func (a *Agent) compareWithFile(id sectionID, section *config.Entity) (*config.E
 		if a.runningBroker(broker) == nil || a.server.Cluster(broker) != nil { // a cluster's queues in memory end with each leader
 			return nil, saved
 		}
-		if q, ok := a.nodeOf(k, broker, name); ok {
+		if q, ok := a.nodeOf(k, broker, name); ok && !isDraining(&q.Definition) {
 			if q.Definition.Durable {
 				return nil, saved
 			}
@@ -166,8 +168,7 @@ func (a *Agent) compareWithFile(id sectionID, section *config.Entity) (*config.E
 		if e := a.entity(id.key); e != nil {
 			return e.config, a.judgeStored(e).state
 		}
-		isBroker := func(name string) bool { return id.key == "broker/"+name }
-		returns = returns || (k.Name == "broker" && slices.ContainsFunc(a.server.BrokersWithDefaultStores(), isBroker))
+		returns = returns && !a.isNeededByFile(id)
 	default: // replication is always in a store
 		return nil, saved
 	}
@@ -175,6 +176,14 @@ func (a *Agent) compareWithFile(id sectionID, section *config.Entity) (*config.E
 		return nil, unsavedDeleted
 	}
 	return nil, saved
+}
+
+// isNeededByFile reports whether an entity is a broker to which the file gives a section. Its deletion
+// is not kept, because a start would then skip sections that were added later.
+func (a *Agent) isNeededByFile(id sectionID) bool {
+	return id.kind.Name == "broker" && slices.ContainsFunc(a.currentConfig.Entities, func(e *config.Entity) bool {
+		return e.HasBroker() && id.key == "broker/"+e.Str("broker")
+	})
 }
 
 func (a *Agent) isFileObjectRunning(id sectionID) bool {
@@ -191,6 +200,9 @@ func (a *Agent) keepChanges() (first error) {
 	touched := a.kept.touched
 	a.kept.touched = nil
 	for _, id := range touched {
+		if a.kept.failed[id] {
+			continue
+		}
 		err := a.keepChange(id)
 		a.noteAttempt(findingKey{notKept, id.key}, "", "keep through a restart the change to", err)
 		first = cmp.Or(first, err)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker"
 	"qdrouter/config"
 	"qdrouter/internal/access"
 	"qdrouter/management/internal/sections"
@@ -38,11 +39,11 @@ func (a *Agent) RestoreChanges() error {
 	a.lock()
 	defer a.unlock()
 	for _, name := range a.server.BrokersWithDefaultStores() {
-		id := sectionID{a.kindOf("broker"), "broker/" + name}
-		if c := a.kept.onDisk[id]; c == nil || c.Section != "" {
-			if err := a.restoreBroker(name); err != nil {
-				return err
-			}
+		if c := a.kept.onDisk[sectionID{a.kindOf("broker"), "broker/" + name}]; c != nil && c.Section == "" {
+			continue // the change creates the broker, with its settings
+		}
+		if err := a.restoreBroker(name); err != nil {
+			return err
 		}
 	}
 	err := a.repeatChanges(func(k *entityKind) bool { return !k.hasObjects() })
@@ -79,9 +80,9 @@ func (a *Agent) repeatChanges(ofKind func(*entityKind) bool) error {
 		return cmp.Or(rank(x)-rank(y), cmp.Compare(onDisk[x].Number, onDisk[y].Number))
 	})
 	for _, id := range ids {
-		c, before := onDisk[id], len(a.kept.touched)
-		if c.Section != digestOf(a.writtenSection(id)) {
-			a.infof("The section of %s has changed in the file, so it replaces what a request had set", id.key)
+		c := onDisk[id]
+		if c.Section != digestOf(a.writtenSection(id)) || (c.Attributes == nil && a.isNeededByFile(id)) {
+			a.infof("The file has changed for %s, so it replaces what a request had set", id.key)
 			a.kept.touch(id)
 			continue
 		}
@@ -90,7 +91,7 @@ func (a *Agent) repeatChanges(ofKind func(*entityKind) bool) error {
 			if id.kind.Name == "broker" && c.Attributes != nil { // its queues' names must not become plain addresses
 				return fmt.Errorf("cannot restore the %s: %w", id.key, err)
 			}
-			a.kept.touched = a.kept.touched[:before]
+			a.kept.failed[id] = true
 			a.noteAttempt(findingKey{notKept, id.key}, "", "restore the change to", err)
 			continue
 		}
@@ -110,7 +111,11 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 	if k.hasObjects() {
 		identity, exists = a.fromFile.identity[id], a.isFileObjectRunning(id)
 	} else if k.isOfBroker() {
-		exists = k.selected(a, viewer{}, "identity", identity).Len() > 0
+		owner, name := a.splitIdentity(identity)
+		var q broker.QueueInfo
+		if q, exists = a.nodeOf(k, owner, name); q.Definition.Durable { // it has taken the name since, and the store has its settings
+			return nil
+		}
 	}
 	given, err := c.Given()
 	if err != nil {
@@ -127,7 +132,7 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 	if err != nil || given == nil {
 		return err
 	}
-	if broker, _ := given.Get("broker"); broker == config.BrokerName {
+	if owner, _ := given.Get("broker"); owner == config.BrokerName {
 		if err := a.restoreBroker(config.BrokerName); err != nil {
 			return err
 		}

@@ -175,6 +175,8 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 		if kept := a.keptSection(name); kept != nil {
 			r.Pending = append(r.Pending, c.describeKeptBroker(kept))
 			a.listUnapplied(c, c.describeKeptBroker(kept))
+		} else if err := a.checkBrokerRemoval(e); err != nil {
+			a.reportFailure(r, c, err)
 		} else if a.hasDrainingQueues(name) {
 			a.drainingBrokers[name] = true
 			r.Pending = append(r.Pending, c.describeDrainingBroker())

@@ -48,7 +48,7 @@ func (a *Agent) diffOthers(file *config.Config, c *reloadChanges) error {
 		}
 	}
 	c.stored = removalsFirst(c.stored)
-	c.brokers = a.withNeededBrokers(file, slices.DeleteFunc(c.brokers, a.keepsDefaultBroker), slices.Concat(c.entities, c.stored))
+	c.brokers = a.withNeededBrokers(file, a.keepDefaultStores(c.brokers), slices.Concat(c.entities, c.stored))
 	err := a.checkReload(slices.Concat(c.vhosts, c.entities, c.brokers))
 	if a.currentConfig.Shared == nil && file.HasSameOwnFile(a.currentConfig) && file.Shared != nil {
 		return err // a follower's first text has no predecessor to keep, so its conflicting queues fail singly, as at a start
@@ -123,6 +123,8 @@ func (a *Agent) planBrokerRemovals(r *Reload, changes []change, left remains) {
 		case c.after != nil || a.entity(c.key) == nil:
 		case left.kept[name] != nil:
 			r.Pending = append(r.Pending, c.describeKeptBroker(left.kept[name]))
+		case a.checkBrokerRemoval(a.entity(c.key)) != nil:
+			r.Failed = append(r.Failed, c.key+": "+oneLine(a.checkBrokerRemoval(a.entity(c.key))))
 		case left.draining[name] || a.hasDrainingQueues(name):
 			r.Pending = append(r.Pending, c.describeDrainingBroker())
 		default:

@@ -136,8 +136,10 @@ func recordRequests(ops map[string]coreOp) {
 func (a *Agent) recordNode(k *entityKind, req *Request, reply amqp.Map) {
 	identity, _ := reply.Get("identity")
 	id := sectionID{k, scalarText(identity)}
-	if _, known := a.requested.nodes[id]; !known || strings.EqualFold(req.text("operation"), opCreate) {
+	if tenantSpace(req) == "" || strings.EqualFold(req.text("operation"), opCreate) { // an operator's update ends the tenant's charge
 		a.requested.nodes[id] = payerOf(req)
+	} else if _, known := a.requested.nodes[id]; !known {
+		a.requested.nodes[id] = payer{}
 	}
 	a.kept.touch(id)
 	if k.Name == "replicationBridge" { // its connector lasts now

@@ -337,7 +337,7 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 func (a *Agent) delete(t target, req *Request) error {
 	e := a.entity(t.text("identity"))
 	if e.kind.Name == "broker" {
-		if err := a.checkBrokerIsEmpty(e, req); err != nil {
+		if err := a.checkBrokerDeletion(e, req); err != nil {
 			return err
 		}
 	}

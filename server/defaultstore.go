@@ -65,7 +65,7 @@ func (s *Server) dirOfBroker(e *config.Entity) (string, error) {
 		return configured, nil
 	}
 	if left, _, err := store.Inspect(dir); err != nil || left.Queues > 0 {
-		return "", fmt.Errorf("the broker has queues in its default store %s, which it would no longer open: move that folder to %s, or delete it", dir, configured)
+		return "", fmt.Errorf("the broker has queues in its default store %s, which it would no longer open: move the files of that folder into %s, or delete it", dir, configured)
 	}
 	return configured, nil
 }

@@ -179,7 +179,7 @@ func TestFirstDurableQueueWaitsForANewDataDir(t *testing.T) {
 // CFG A32: a start leaves no queue behind, not even an empty one.
 func TestNewPlaceIsRefusedUntilTheQueuesHaveMoved(t *testing.T) {
 	t.Parallel()
-	folders := regexp.MustCompile(`(/\S+\.(?:router|store)),.* to (/[^\s,]+?)(?:\. |,)`)
+	folders := regexp.MustCompile(`(/\S+\.(?:router|store)),.*to (/[^\s,]+?)(?:\. |,)`)
 	for _, added := range []string{"router { id: A }", section("router", "stateDir: "+t.TempDir()), section("broker", "dataDir: "+t.TempDir()+"/data")} {
 		r := start(t, listenerL)
 		r.mustManage("create --type queue --name q")

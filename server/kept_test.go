@@ -1,11 +1,14 @@
 package server
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"qdrouter/config"
 )
 
 const keptConf = listenerL + `
@@ -140,21 +143,72 @@ func TestEditedSectionReplacesAKeptChange(t *testing.T) {
 	}
 }
 
-func TestDeletedBrokerWithADefaultStoreStaysDeleted(t *testing.T) {
+// MG 9.3
+func TestBrokerStaysWhileItHasMessages(t *testing.T) {
 	t.Parallel()
-	r := start(t, listenerL)
-	r.mustManage("create --type queue --name q")
-	r.enqueue("q", 1)
-	if got := r.manage("delete --type broker --name broker"); !strings.Contains(got, "stores 1 messages") {
-		t.Errorf("a deletion without consent: %s", got)
+	for _, setting := range []string{"maxQueues: 500", "dataDir: " + t.TempDir()} {
+		r := start(t, listenerL+section("broker", setting))
+		r.mustManage("create --type queue --name q")
+		r.enqueue("q", 1)
+		if got := r.manage("delete --type broker --name broker"); !strings.Contains(got, "1 messages") {
+			t.Errorf("%s: a request without consent gets %q", setting, got)
+		}
+		planned := must(r.PlanReload(func() (*config.Config, error) { return parse(t, listenerL), nil }))(t)
+		done := must(r.reloadText(listenerL))(t)
+		if r.Broker("broker") == nil || r.storedQueue("q").Count != 1 || fmt.Sprint(planned.Reload) != fmt.Sprint(done.Reload) {
+			t.Fatalf("%s: the dry run says %+v, and the reload %+v", setting, planned, done)
+		}
+		r.mustManage("purge --name q; delete --type broker --name broker")
+		if r = r.restart(listenerL); r.Broker("broker") != nil || len(storesIn(t, r.opts.StateDir)) > 0 {
+			t.Errorf("%s: the broker or its store has returned", setting)
+		}
 	}
-	r.mustManage("delete --type broker --name broker ifEmpty=no")
-	if r = r.restart(listenerL); r.Broker("broker") != nil {
-		t.Fatal("the broker has returned")
+}
+
+func TestDeletedBrokerReturnsForANewSection(t *testing.T) {
+	t.Parallel()
+	conf := listenerL + section("broker", "dataDir: "+t.TempDir())
+	r := start(t, conf)
+	r.mustManage("delete --type broker --name broker")
+	if r = r.restart(conf); r.Broker("broker") != nil {
+		t.Fatal("the deletion has not lasted")
 	}
-	r.mustManage("create --type broker")
-	if got := r.restart(listenerL).storedQueue("q").Count; got != 1 {
-		t.Errorf("%d messages, want 1", got)
+	r.restart(conf+"queue { name: q }").enqueue("q", 1)
+}
+
+func TestKeptDeletionSparesAStoredSuccessor(t *testing.T) {
+	t.Parallel()
+	conf := listenerL + "topic { name: news; durable: no }\ntopicTemplate { prefix: news }"
+	r := start(t, conf)
+	r.mustManage("delete --type topic --name news; create --type subscription --name news::s")
+	if r.restart(conf).storedQueue("news::s").Definition.Name == "" {
+		t.Error("the restart has deleted the subscription")
+	}
+}
+
+func TestDeletionThatDrainsLasts(t *testing.T) {
+	t.Parallel()
+	conf := keptConf + "queue { name: stored }"
+	r := start(t, conf)
+	r.enqueue("light", 1)
+	r.mustManage("delete --type queue --name light drain=yes")
+	if r.restart(conf).storedQueue("light").Definition.Name != "" {
+		t.Error("the queue has returned")
+	}
+}
+
+func TestChangeThatFailsAtAStartStaysOnDisk(t *testing.T) {
+	t.Parallel()
+	conf := listenerL + "queue { name: stored }\n"
+	conflicting := conf + "address { name: a; prefix: other }"
+	r := start(t, conf)
+	r.mustManage("create --type address --name a prefix=a")
+	want := r.sections()
+	r = r.restart(conflicting)
+	r.awaitLog("Cannot restore the change to address prefix a")
+	r.mustReload(conflicting)
+	if got := r.restart(conf).sections(); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
