@@ -94,8 +94,10 @@ func (a *Agent) hasOwnEntities(owner string) bool {
 	})
 }
 
+// hasSection reports whether the file has a section for a broker's entity, or had one whose removal waits.
 func (a *Agent) hasSection(owner string, d *queue.Definition) bool {
-	return a.fileSections(a.kindOf(sections.TypeOf(d)))[owner+"/"+d.Name] != nil
+	id := sectionID{a.kindOf(sections.TypeOf(d)), owner + "/" + d.Name}
+	return a.fileSections(id.kind)[id.key] != nil || a.findings.has(findingKey{sectionNotRemoved, id.key})
 }
 
 // checkStoredMessages refuses to close a broker whose dataDir has messages in the queues that counts
