@@ -38,7 +38,7 @@ func (t *SharedText) NameHosts() NameHosts {
 				index = h.variable
 			}
 			index[name] = append(index[name], s)
-			if topic := address.Plain(e.Str("topic")); e.Type.Name == "subscription" && variable == "" {
+			if topic := address.Plain(e.Str("topic")); e.Type.Name == "subscription" && variable == "" && len(index[name]) == 1 {
 				h.subscriptions[topic] = append(h.subscriptions[topic], e)
 			}
 			if to := e.Str("forwardTo"); to != "" {
@@ -65,6 +65,7 @@ func (h NameHosts) Of(name string) (routers RouterSet) {
 }
 
 // SubscriptionsOf returns the text's subscriptions to a topic, for any router, except those that use ${router}.
+// Of several sections with one name, it returns the first.
 func (h NameHosts) SubscriptionsOf(topic string) []*Entity {
 	return h.subscriptions[address.Plain(topic)]
 }

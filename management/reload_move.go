@@ -15,21 +15,24 @@ import (
 // isMove reports whether a removal is a move.
 func (rm *removal) isMove() bool { return rm.awaited[rm.before.Str("name")] != nil }
 
-// addNewSubscriptions gives a topic whose move waits the subscriptions that the shared file has added
-// to it. Its broker usually stays the primary meanwhile, so they can get messages only here. They
-// become parts of the removal.
-func (a *Agent) addNewSubscriptions(rm *removal) {
+// applyMovingSubscriptions gives a topic whose move waits the subscriptions of the shared file, with
+// their settings. Its broker usually stays the primary meanwhile, so they can get messages only here.
+// New subscriptions become parts of the removal.
+func (a *Agent) applyMovingSubscriptions(rm *removal) {
 	if !rm.isMove() {
 		return
 	}
 	owner := rm.before.Str("broker")
 	for _, e := range rm.names.SubscriptionsOf(rm.before.Str("name")) {
 		e, name := sections.WithAttribute(e, "broker", owner), e.Str("name")
-		if a.isStored(e) || a.core.PrimaryWithout(owner, name) != "" {
+		if a.isStored(e) && rm.awaited[name] == nil { // it belongs to a request, or to a section of this router
+			continue
+		}
+		if !a.isStored(e) && a.core.PrimaryWithout(owner, name) != "" {
 			continue
 		}
 		if err := a.applySubscription(e, payer{}); err != nil {
-			a.warningf("The subscription %s gets no messages until its topic has moved: %s", sectionKey(e), oneLine(err))
+			a.warningf("The section of the subscription %s is not applied until its topic has moved: %s", sectionKey(e), oneLine(err))
 		} else if rm.awaited[name] == nil {
 			rm.awaited[name] = rm.names.Of(name)
 			rm.subscriptions = append(rm.subscriptions, change{a.kindOf("subscription"), sectionKey(e), e, nil})

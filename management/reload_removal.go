@@ -193,7 +193,7 @@ func (a *Agent) listKept(rm *removal, v verdict) {
 
 // awaitRemoval has retryWaiting complete a removal.
 func (a *Agent) awaitRemoval(rm *removal, v verdict) {
-	a.addNewSubscriptions(rm)
+	a.applyMovingSubscriptions(rm)
 	a.keepSubscriptions(rm)
 	a.listKept(rm, v)
 	a.entities.waiting.removals[rm.key] = rm

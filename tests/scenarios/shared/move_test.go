@@ -98,6 +98,28 @@ func TestSubscriptionThatIsAddedToAMovingTopicBlocksNoPublisher(t *testing.T) {
 	}
 }
 
+func TestMovingTopicHasTheEditedSettingsOfItsSubscriptions(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct{ before, after, receivedAt string }{
+		"selector":  {"selector: x = 1;", "", "prices::s"},
+		"forwardTo": {"forwardTo: typo;", "forwardTo: out;", "out"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			const out, subscription = "queue { name: out; routers: Hub2 }", "subscription { name: prices::s; %s routers: Hub }"
+			hub, hub2 := startHubs(t, out)
+			hub.PublishShared(2, out, movingPrices, fmt.Sprintf(subscription, tt.before))
+			AwaitSerial(2, hub2)
+			hub.PublishShared(3, out, atHub2(movingPrices+fmt.Sprintf(subscription, tt.after)))
+			AwaitSerial(3, hub2)
+			time.Sleep(5 * time.Second)
+			hub2.Publish("prices", "during")
+			hub2.ExpectQueued(tt.receivedAt, "during")
+			hub2.ExpectQueued("prices::old", "backlog", "during")
+			awaitOwn(hub, "topic", 0)
+		})
+	}
+}
+
 func TestStartResumesAMoveAndDeletesNothingElse(t *testing.T) {
 	t.Parallel()
 	for name, isWaiting := range map[string]bool{"the move waits": true, "the text changes while the router is stopped": false} {
