@@ -432,7 +432,11 @@ func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 		if !q.Definition.Waypoint {
 			return nil, badRequest("The queue '%s' cannot be drained, because it is not a waypoint: stop its senders, then delete it when it is empty", q.Definition.Name)
 		}
-		return nil, a.drainQueue(q)
+		if err := a.drainQueue(q); err != nil {
+			return nil, err
+		}
+		a.recordDeletion(q)
+		return nil, nil
 	}
 	if err := b.Delete(q.Definition.Name, !consents(args), false); err != nil {
 		a.followBroker(q.broker, q.Definition.Name)
@@ -440,6 +444,7 @@ func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 	}
 	a.deleteWaypoint(q.broker, q.Definition.Name)
 	a.forgetRemoval(q.identity())
+	a.recordDeletion(q)
 	return nil, nil
 }
 

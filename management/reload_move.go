@@ -60,12 +60,9 @@ func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue
 		if refusal != nil || !rm.isMove() {
 			return
 		}
-		recorded := len(rm.subscriptions)
 		a.awaitRemoval(rm, verdict{keptFor: fmt.Errorf("it is moving to %s", strings.Join(rm.awaited[rm.before.Str("name")], ", "))})
-		for _, added := range rm.subscriptions[recorded:] {
-			plan.NoteKept(added.before)
-		}
 		for _, c := range rm.parts() {
+			plan.NoteKept(c.before)
 			moving[c.before.Str("name")] = true
 		}
 	})

@@ -4,8 +4,10 @@ import (
 	"maps"
 	"slices"
 
+	"qdrouter/address"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/internal/queuelink"
 )
 
 // A Store is the broker that a plan is for. It is a single broker or its cluster's leader.
@@ -120,6 +122,16 @@ func (p *Plan) NoteKept(e *config.Entity) {
 func (p *Plan) NoteRemoved(e *config.Entity) {
 	p.noteSuccess(e)
 	delete(p.record.Digests, e.Str("name"))
+}
+
+// NoteDeleted records that a request has deleted a name, and its subscriptions if it is a topic. The record forgets those that had left
+// the file, so that a later queue of the same name does not count as a leftover. file has the broker's sections.
+func (p *Plan) NoteDeleted(deleted string, file []*config.Entity) {
+	maps.DeleteFunc(p.record.Digests, func(name, digest string) bool {
+		topic, _, isSubscription := queuelink.SplitDeclared(name)
+		return digest == outOfStep && (name == deleted || (isSubscription && topic == address.Plain(deleted) && p.host.Lookup(p.broker, name) == nil)) &&
+			!slices.ContainsFunc(file, func(e *config.Entity) bool { return e.Str("name") == name })
+	})
 }
 
 func (p *Plan) noteSuccess(e *config.Entity) {

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"strings"
 
 	"qdrouter/broker/queue"
 )
@@ -32,6 +33,9 @@ type record struct {
 // outOfStep is the digest of a section that was applied only in part, or has left the file while its queue remains. It differs from
 // every real digest, so any section of that name counts as edited.
 const outOfStep = "-"
+
+// MayHaveLeftovers reports whether a record may have a name that has left the file. It does not parse the record, which can be large.
+func MayHaveLeftovers(record string) bool { return strings.Contains(record, `"`+outOfStep+`"`) }
 
 // parseRecord decodes a record. Any other text gives an empty one.
 func parseRecord(text string) *record {

@@ -150,6 +150,36 @@ func TestStartResumesAMoveAndDeletesNothingElse(t *testing.T) {
 	}
 }
 
+func TestStartKeepsANameThatRequestsHaveDeletedAndCreatedSinceItsMove(t *testing.T) {
+	t.Parallel()
+	for name, restarts := range map[string]bool{"after the reload": false, "after a restart": true} {
+		Simulated(t, name, func(t *Simulation) {
+			const moving = "queue { name: q; routers: Hub }\ntopic { name: t; routers: Hub }\nsubscription { name: t::s; routers: Hub }"
+			hub, hub2 := startHubs(t, moving)
+			hub2.Process.Terminate(t)
+			hub.PublishShared(2, movingPrices, atHub2(moving))
+			if restarts {
+				hub.Process.Terminate(t)
+				Start(hub)
+			}
+			a := hub.Agent(t)
+			a.Must("DELETE", "queue", "q", nil)
+			a.Must("DELETE", "topic", "t", nil)
+			a.MustCreate("queue", "q", Attributes{"maxCount": 9})
+			a.MustCreate("topic", "t", Attributes{})
+			a.MustCreate("subscription", "t::s", Attributes{"topic": "t"})
+			hub.Process.Terminate(t)
+			Start(hub, hub2)
+			AwaitSerial(2, hub2)
+			time.Sleep(10 * time.Second)
+			expectNoProblem(hub, problem.ReloadFailed)
+			awaitOwn(hub, "topic", 2)
+			awaitOwn(hub, "subscription", 2)
+			hub.Agent(t).Await("queue", "q", Attributes{"maxCount": 9})
+		})
+	}
+}
+
 func TestNewLeaderResumesAMove(t *testing.T) {
 	simulate(t, func(t *Simulation) {
 		topic := strings.ReplaceAll(movingPrices, "routers: Hub ", "routers: A, B, C ")
