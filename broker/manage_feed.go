@@ -2,25 +2,28 @@ package broker
 
 import "qdrouter/address"
 
-// A TopicFeed says what would become of the messages that are forwarded to a topic.
+// A TopicFeed says what a broker knows of the messages that are forwarded to a topic.
 type TopicFeed struct {
-	IsFed   bool     // a queue of this broker forwards to the topic, or another broker's queue has a link to it now
-	Durable []string // the names of the topic's durable subscriptions
+	Sources     []string // the names of this broker's queues and subscriptions that forward to the topic
+	IsFedByLink bool     // a queue of another router has a link to the topic now
+	Durable     []string // the names of the topic's durable subscriptions
 }
 
-// FeedOf returns the [TopicFeed] of a topic, or the zero value if there is no such topic.
+// FeedOf returns the [TopicFeed] of a topic. If the broker lacks the topic, only Sources is set.
 func (b *Broker) FeedOf(topic string) (feed TopicFeed) {
 	k := b.lock()
 	defer k.unlock()
+	for n, f := range k.forwarders {
+		if address.Plain(f.to) == address.Plain(topic) {
+			feed.Sources = append(feed.Sources, n.q.Definition.Name)
+		}
+	}
 	n := k.lookupConfigured(topic)
 	if n == nil || n.topic == nil {
 		return feed
 	}
 	for _, l := range n.senders {
-		feed.IsFed = feed.IsFed || l.forward != nil
-	}
-	for _, f := range k.forwarders {
-		feed.IsFed = feed.IsFed || address.Plain(f.to) == address.Plain(topic)
+		feed.IsFedByLink = feed.IsFedByLink || (l.forward != nil && l.forward.isRemote)
 	}
 	for _, s := range n.topic.all() {
 		if d := s.q.Definition; d.Subscription.Durable {

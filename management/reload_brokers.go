@@ -256,7 +256,8 @@ func (q *queueChanges) eachRemoval(postponed bool, f func(rm *removal, refusal e
 	}
 }
 
-// reloadQueues applies the changes to queues, sources and bridges. Removals come first, except that of a target which an edit replaces.
+// reloadQueues applies the changes to queues, sources and bridges. Removals come first, except those of subscriptions and of
+// the targets that edits replace.
 func (a *Agent) reloadQueues(r *Reload, file *config.Config, changes []change) {
 	var failed, partial []*config.Entity
 	var done []change

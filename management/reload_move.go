@@ -56,7 +56,7 @@ func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue
 	}
 	moving := map[string]bool{}
 	q := a.sortQueueChanges(&Reload{}, a.currentConfig, changes)
-	q.eachRemoval(false, func(rm *removal, refusal error) {
+	resume := func(rm *removal, refusal error) {
 		if refusal != nil || !rm.isMove() {
 			return
 		}
@@ -65,6 +65,8 @@ func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue
 			plan.NoteKept(c.before)
 			moving[c.before.Str("name")] = true
 		}
-	})
+	}
+	q.eachRemoval(false, resume)
+	q.eachRemoval(true, resume)
 	return slices.DeleteFunc(leftovers, func(d *queue.Definition) bool { return moving[d.Name] })
 }

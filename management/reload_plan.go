@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"qdrouter/address"
 	"qdrouter/config"
 	"qdrouter/management/internal/sections"
 )
@@ -133,47 +134,71 @@ func (a *Agent) planBrokerRemovals(r *Reload, changes []change, left remains) {
 	}
 }
 
-// planQueues describes the changes to queues, topics, subscriptions and replication.
+// A forecast has the effects of a dry run's earlier steps, which a reload finds in the brokers.
+type forecast struct {
+	changed    map[string]bool // by key, the sections that would be applied or removed
+	fed        map[string]bool // the forwardTo of the applied sections
+	subscribed map[string]bool // by key, the topics of the applied subscriptions
+}
+
+func (f forecast) noteApplied(c change) {
+	f.changed[c.key], f.fed[address.Plain(c.after.Str("forwardTo"))] = true, true
+	if c.kind.Name == "subscription" {
+		f.subscribed[c.after.Str("broker")+"/"+address.Plain(c.after.Str("topic"))] = true
+	}
+}
+
+// planQueues describes the changes to queues, topics, subscriptions and replication, in the order of [Agent.reloadQueues].
 func (a *Agent) planQueues(r *Reload, file *config.Config, changes []change) remains {
 	q, left := a.sortQueueChanges(r, file, changes), remains{map[string]*config.Entity{}, map[string]bool{}}
-	for _, postponed := range []bool{false, true} {
-		q.eachRemoval(postponed, func(rm *removal, refusal error) {
-			var v verdict
-			if refusal != nil {
-				r.Failed = append(r.Failed, rm.key+": "+oneLine(refusal))
-			} else if sections.IsListed(rm.kind.Name) {
-				v = a.judge(rm)
-				a.reportRemoval(r, rm, v)
-			} else if source := a.storedAs(rm.before); source != nil && source.Count > 0 {
-				r.Done = append(r.Done, fmt.Sprintf("%s, which drops its backlog of %d events", &rm.change, source.Count))
-			} else {
-				r.addDone(rm.change)
-			}
-			owner := rm.before.Str("broker")
-			left.draining[owner] = left.draining[owner] || v.drains
-			if left.kept[owner] == nil && (refusal != nil || v.keptFor != nil) {
-				left.kept[owner] = rm.parts()[0].before
-			}
-		})
+	ahead := forecast{map[string]bool{}, map[string]bool{}, map[string]bool{}}
+	remove := func(rm *removal, refusal error) {
+		var v verdict
+		if refusal != nil {
+			r.Failed = append(r.Failed, rm.key+": "+oneLine(refusal))
+		} else if sections.IsListed(rm.kind.Name) {
+			v = a.judge(rm, ahead)
+			a.reportRemoval(r, rm, v)
+		} else if source := a.storedAs(rm.before); source != nil && source.Count > 0 {
+			r.Done = append(r.Done, fmt.Sprintf("%s, which drops its backlog of %d events", &rm.change, source.Count))
+		} else {
+			r.addDone(rm.change)
+		}
+		owner, isKept := rm.before.Str("broker"), refusal != nil || v.keptFor != nil
+		left.draining[owner] = left.draining[owner] || v.drains
+		if left.kept[owner] == nil && isKept {
+			left.kept[owner] = rm.parts()[0].before
+		}
+		for _, c := range rm.parts() {
+			ahead.changed[c.key] = !isKept && !v.drains
+		}
 	}
+	q.eachRemoval(false, remove)
 	for _, c := range changes {
 		switch b := a.server.Broker(c.section().Str("broker")); {
 		case b == nil:
 			r.addDone(c)
 		case b.Where() != nil, c.after == nil:
 		default:
-			if notApplied := a.foreseeEdit(c.after); notApplied != "" {
+			notApplied, err := a.foreseeEdit(c.after)
+			if err != nil {
+				r.Failed = append(r.Failed, c.key+": "+oneLine(err)+placeOf(c.after))
+				continue
+			}
+			ahead.noteApplied(c)
+			if notApplied != "" {
 				r.Failed = append(r.Failed, notApplied)
 			} else {
 				r.addDone(c)
 			}
 		}
 	}
+	q.eachRemoval(true, remove)
 	return left
 }
 
-// foreseeEdit returns why a section would not be applied in full, or "".
-func (a *Agent) foreseeEdit(e *config.Entity) (notApplied string) {
+// foreseeEdit returns what [Agent.applySection] would return.
+func (a *Agent) foreseeEdit(e *config.Entity) (notApplied string, err error) {
 	check := func(e *config.Entity) error {
 		d, err := a.definitionOf(e)
 		if err != nil || !sections.IsQueueOrTopic(e.Type.Name) || a.storedAs(e) == nil {
@@ -181,14 +206,9 @@ func (a *Agent) foreseeEdit(e *config.Entity) (notApplied string) {
 		}
 		return a.server.Broker(e.Str("broker")).CheckUpdate(d)
 	}
-	var err error
 	if q := a.storedAs(e); q != nil && sections.IsQueueOrTopic(e.Type.Name) {
 		notApplied, _, err = a.applyToStored(e, q, check)
-	} else {
-		err = check(e)
+		return notApplied, err
 	}
-	if err != nil {
-		return sectionKey(e) + ": " + oneLine(err) + placeOf(e)
-	}
-	return notApplied
+	return "", check(e)
 }

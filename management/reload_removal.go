@@ -22,7 +22,7 @@ type removal struct {
 	subscriptions []change
 	awaited       map[string]config.RouterSet // by name, the other routers to which the shared file gives it
 	names         config.NameHosts            // those of the broker's shared text
-	leaving       map[string]bool             // the keys of all removed sections; nil if the file has a subscription to this one's topic
+	leaving       map[string]bool             // the keys of all removed sections
 	problem       string                      // the text with which it is listed while it waits
 	isReplaced    bool                        // the file gives the name to another broker of this router, or to an external one
 }
@@ -46,10 +46,9 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		return nil
 	}
 	brokerOf, hosts := map[string]string{}, map[*config.SharedText]config.NameHosts{}
-	subscribed, leaving := map[[2]string]bool{}, map[string]bool{}
+	leaving := map[string]bool{}
 	for _, e := range sections.Listed(file) {
 		brokerOf[e.Str("name")] = e.Str("broker")
-		subscribed[[2]string{e.Str("broker"), e.Str("topic")}] = true
 	}
 	linkedTo := map[string]string{} // by address, the container to which an autoLink sends its messages
 	for _, e := range file.Of("router.config.autoLink") {
@@ -65,12 +64,10 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		other, isInFile := brokerOf[name]
 		target, isLinked := linkedTo[address.Plain(name)]
 		rm.isReplaced = (isInFile && other != owner) || (isLinked && target != owner && c.before.Bool("waypoint"))
-		leaving[c.key] = true
+		rm.leaving, leaving[c.key] = leaving, true
 		if at := [2]string{owner, c.before.Str("topic")}; topics[at] != nil {
 			delete(removals, c.before)
 			rm, topics[at].subscriptions = topics[at], append(topics[at].subscriptions, c)
-		} else if !subscribed[at] {
-			rm.leaving = leaving
 		}
 		text := file.SharedTextOf(owner)
 		if _, isRead := hosts[text]; !isRead {
@@ -114,8 +111,8 @@ type verdict struct {
 	drains     bool  // another broker takes the new messages, so the queue only has to deliver its own
 }
 
-// judge decides a removal, for a reload and for its dry run.
-func (a *Agent) judge(rm *removal) (v verdict) {
+// judge decides a removal, for a reload and for its dry run. A reload passes the zero forecast.
+func (a *Agent) judge(rm *removal, ahead forecast) (v verdict) {
 	if v.queue = a.storedAs(rm.before); v.queue == nil {
 		return v
 	}
@@ -141,7 +138,7 @@ func (a *Agent) judge(rm *removal) (v verdict) {
 	v.keptFor = a.server.Broker(owner).CheckRetirement(v.retirement)
 	switch _, hasMessages := errors.AsType[*broker.LossError](v.keptFor); {
 	case rm.kind.Name == "subscription" && v.keptFor == nil && !hasSuccessor:
-		v.keptFor = a.checkFeed(rm)
+		v.keptFor = a.checkFeed(rm, ahead)
 	case rm.kind.Name != "queue":
 	case hasMessages && hasSuccessor:
 		v.keptFor, v.drains = nil, true
@@ -153,14 +150,20 @@ func (a *Agent) judge(rm *removal) (v verdict) {
 
 // checkFeed refuses the removal of a subscription if a forwardTo feeds its topic, and no durable
 // subscription would remain. The topic would drop messages that their source has accepted.
-func (a *Agent) checkFeed(rm *removal) error {
-	owner, topic := rm.before.Str("broker"), rm.before.Str("topic")
-	if rm.leaving == nil {
-		return nil
-	}
+func (a *Agent) checkFeed(rm *removal, ahead forecast) error {
+	owner, topic := rm.before.Str("broker"), address.Plain(rm.before.Str("topic"))
 	feed := a.server.Broker(owner).FeedOf(topic)
 	remains := func(name string) bool { return !rm.leaving[owner+"/"+name] }
-	if slices.ContainsFunc(feed.Durable, remains) || !(feed.IsFed || rm.names.ForwardsTo(topic)) {
+	if slices.ContainsFunc(feed.Durable, remains) || ahead.subscribed[owner+"/"+topic] {
+		return nil
+	}
+	isFed := feed.IsFedByLink || ahead.fed[topic] || rm.names.ForwardsTo(topic)
+	for _, e := range a.brokers() {
+		if b := a.runningBroker(e.Str("name")); b != nil && !isFed {
+			isFed = slices.ContainsFunc(b.FeedOf(topic).Sources, func(name string) bool { return !ahead.changed[e.Str("name")+"/"+name] })
+		}
+	}
+	if !isFed {
 		return nil
 	}
 	return fmt.Errorf("a forwardTo feeds the topic %q, which would have no durable subscription", topic)
@@ -220,7 +223,7 @@ func (a *Agent) reportRemoval(r *Reload, rm *removal, v verdict) {
 // remove runs the removal of a queue, topic or subscription, and reports whether it is complete. If
 // something still depends on the name, retryWaiting tries again.
 func (a *Agent) remove(r *Reload, rm *removal) (removed bool) {
-	v, err := a.judge(rm), error(nil)
+	v, err := a.judge(rm, forecast{}), error(nil)
 	switch owner := rm.before.Str("broker"); {
 	case v.queue == nil, v.keptFor != nil:
 	case v.drains:

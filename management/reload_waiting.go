@@ -138,7 +138,7 @@ func (a *Agent) retryWaiting() {
 		rm := w.removals[key]
 		if !a.findings.has(findingKey{sectionNotRemoved, key}) || !a.isInService(rm.before.Str("broker")) { // a request or another leader has taken over
 			delete(w.removals, key)
-		} else if v := a.judge(rm); v.keptFor != nil {
+		} else if v := a.judge(rm, forecast{}); v.keptFor != nil {
 			a.listKept(rm, v)
 		} else {
 			delete(w.removals, key)

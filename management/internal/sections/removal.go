@@ -14,11 +14,12 @@ import (
 // A Removal says when and whether a reload removes a section that has left the file.
 type Removal struct {
 	Section   *config.Entity
-	Postponed bool  // it is a target that an edit replaces, so it goes after the edits; see [KeepForFailed]
+	Postponed bool  // it goes after the edits, because it is a subscription, or a target that an edit replaces; see [KeepForFailed]
 	Refusal   error // why it is kept
 }
 
-// PlanRemovals returns a removal for each of the removed sections, in their order. edited are the sections that the same reload applies.
+// PlanRemovals returns a removal for each of the removed sections, in their order, except that subscriptions with a forwardTo come first:
+// a topic keeps its last subscription while it is fed. edited are the sections that the same reload applies.
 // The queues and topics of the running configuration do not count as a template's.
 func PlanRemovals(h Host, running *config.Config, removed, edited []*config.Entity) []Removal {
 	wanted, reused := map[Address]bool{}, map[Address]bool{}
@@ -31,13 +32,16 @@ func PlanRemovals(h Host, running *config.Config, removed, edited []*config.Enti
 	kept, former := keptTargets(h, running, removed, wanted), formerTargets(h, edited)
 	removals := make([]Removal, len(removed))
 	for i, e := range removed {
-		removals[i] = Removal{Section: e, Postponed: userOf(former, e) != nil && !reused[nameOf(e)] && !reused[nameAt(e, e.Str("topic"))]}
+		followsEdits := e.Type.Name == "subscription" || userOf(former, e) != nil
+		removals[i] = Removal{Section: e, Postponed: followsEdits && !reused[nameOf(e)] && !reused[nameAt(e, e.Str("topic"))]}
 		if user := kept[e]; user != nil {
 			removals[i].Refusal = fmt.Errorf("it is kept, because the %s '%s' has it from its template and still sends messages to it: "+
 				"update or delete that, then reload", TypeOf(user), user.Name)
 		}
 	}
-	return removals
+	isFeed := func(r Removal) bool { return r.Section.Type.Name == "subscription" && r.Section.Str("forwardTo") != "" }
+	others := slices.DeleteFunc(slices.Clone(removals), isFeed)
+	return append(slices.DeleteFunc(removals, func(r Removal) bool { return !isFeed(r) }), others...)
 }
 
 // KeepForFailed refuses the postponed removals of the targets that are still in use because edits have failed.

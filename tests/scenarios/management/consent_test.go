@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"qdrouter/internal/problem"
+	"qdrouter/server"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
 	. "qdrouter/tests/internal/testbed"
@@ -91,8 +92,8 @@ func awaitWaiting(r *Router, text string) {
 	}, func() string { return fmt.Sprintf("%s lists %+v, want %q", r.ID, listed, text) })
 }
 
-// reloadAsForeseen reloads a router, and checks that its dry run has given the same result.
-func reloadAsForeseen(t *Simulation, r *Router) {
+// reloadAsForeseen reloads a router, and checks that its dry run has given the same result, which it returns.
+func reloadAsForeseen(t *Simulation, r *Router) server.ReloadResult {
 	t.Helper()
 	r.WriteConfig()
 	foreseen, err := r.Process.(*SimProcess).DryRun()
@@ -105,6 +106,7 @@ func reloadAsForeseen(t *Simulation, r *Router) {
 			r.AwaitLog(start + strings.Join(lines, "; "))
 		}
 	}
+	return foreseen
 }
 
 func TestSettingOfAFileWaitsForTheMessagesThatItWouldDrop(t *testing.T) {
@@ -269,5 +271,51 @@ func TestProblemOfARemovalHasTheCurrentCauseAndACommandThatWorks(t *testing.T) {
 		r.Publish("q", "a", "b")
 		awaitWaiting(r, "has 2 messages, so the queue is kept until that changes. To delete it now and drop its messages, run qdmanage")
 		awaitWaiting(r, "/q ifEmpty=no")
+	})
+}
+
+func TestFedTopicLosesItsLastSubscriptionOnlyWithItsFeed(t *testing.T) {
+	t.Parallel()
+	const (
+		subscription = "subscription { name: t::s }\n"
+		feed         = "queue { name: in; forwardTo: t }\n"
+		repointed    = "queue { name: in; forwardTo: out }\n"
+		chained      = "subscription { name: in::s; forwardTo: t }\n"
+	)
+	for name, tt := range map[string]struct {
+		before, after string
+		isKept        bool
+	}{
+		"the feed stays":                    {feed, feed, true},
+		"the feed is new":                   {repointed, feed, true},
+		"the feed is removed":               {feed, "", false},
+		"the feed gets another target":      {feed, repointed, false},
+		"a feeding subscription is removed": {"topic { name: in }\n" + chained, "topic { name: in }\n", false},
+		"the subscription is renamed":       {feed, feed + "subscription { name: t::new }\n", false},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, StoreSection(t), TopicSection("t"), QueueSection("out"), subscription+tt.before)
+			Start(r)
+			r.Publish("in", "m") // the feed then has a link to its target
+			time.Sleep(time.Second)
+			r.Agent(t).Must("PURGE", "queue", "t::s", nil)
+			r.ReplaceSection(subscription+tt.before, tt.after)
+			if result := reloadAsForeseen(t, r); (len(result.Failed) > 0) != tt.isKept {
+				t.Errorf("the reload gives %+v", result)
+			}
+		})
+	}
+}
+
+func TestReloadCreatesASubscriptionBeforeItRemovesTheOneThatItReplaces(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const old = "subscription { name: t::old }\n"
+		r := Standalone(t, StoreSection(t), TopicSection("t"), "queue { name: in; forwardTo: t }\n", old)
+		Start(r)
+		r.ReplaceSection(old, "subscription { name: t::new }\n")
+		if done := reloadAsForeseen(t, r).Done; len(done) != 2 || !strings.HasSuffix(done[0], "t::new created") || !strings.HasSuffix(done[1], "t::old deleted") {
+			t.Errorf("the reload has done %q", done)
+		}
 	})
 }
