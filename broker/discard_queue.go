@@ -118,12 +118,13 @@ func (n *node) deadLetterTemplate(k *core, name string) *Template {
 }
 
 // deadLetterDefinition returns the definition of the default dead-letter queue, called name, of a
-// queue with the settings source. It has none of the settings that drop dead letters. A template
-// that covers the name sets its limits, so that the name gives a client no more than another would.
-func (k *core) deadLetterDefinition(name string, source *queue.Definition) queue.Definition {
+// queue with the settings source. It has none of the settings that drop dead letters. If the source
+// is of a template, the template that covers the name sets its limits, so that the name gives a
+// client no more than another would.
+func (k *core) deadLetterDefinition(name string, source *queue.Definition, isOfTemplate bool) queue.Definition {
 	d := k.opts.Dynamic // the broker's default limits
 	d.Name, d.Durable, d.Events, d.Lifetime = name, source.Durable, source.Events, queue.Manual
-	if t, ok := k.templates.Match(name); ok {
+	if t, ok := k.templates.Match(name); ok && isOfTemplate {
 		limits := &t.Definition
 		d.MaxCount, d.FlowStopCount, d.FlowResumeCount = limits.MaxCount, limits.FlowStopCount, limits.FlowResumeCount
 		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = limits.MaxSize, limits.FlowStopSize, limits.FlowResumeSize
@@ -160,7 +161,7 @@ func (k *core) createFromTemplate(t *Template, name string, creator *quota.Accou
 	d.Name = name
 	if source := queuelink.DeadLetterSource(name); source != "" && d.DeadLetterAddress == "" && !d.Topic.Enabled {
 		if ofSource, _ := k.templates.Match(source); ofSource == t {
-			d = k.deadLetterDefinition(name, &t.Definition)
+			d = k.deadLetterDefinition(name, &t.Definition, true)
 		}
 	}
 	return k.createOnDemand(&d, t, creator)
@@ -172,8 +173,11 @@ func (n *node) createDeadLetterQueue(k *core) (*node, *amqp.Error) {
 	if e := n.admitDefaultQueue(k); e != nil {
 		return nil, e
 	}
-	source := n.q.Definition
-	d := k.deadLetterDefinition(n.deadLetterAddress(k), source)
+	source, origin := n.q.Definition, n
+	if s := n.subscription; s != nil && s.topic.node != nil {
+		origin = s.topic.node
+	}
+	d := k.deadLetterDefinition(n.deadLetterAddress(k), source, origin.mayBeOfTemplate())
 	t := n.deadLetterTemplate(k, d.Name)
 	d.Waypoint = t == nil && (source.Waypoint || k.isAdvertised(address.NameOf(cmp.Or(source.Subscription.Topic, source.Name))))
 	if n.onDemand == nil {

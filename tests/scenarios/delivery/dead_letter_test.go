@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/problem"
+	"qdrouter/internal/queuelink"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -125,6 +126,22 @@ func TestDeadLetterNameEscapesNoLimitOfItsTemplate(t *testing.T) {
 			r.ExpectQueued("jobs.1.dead", "failed")
 		})
 	}
+}
+
+func TestTemplateLimitsOnlyTheDeadLetterQueuesOfItsOwnSources(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), Section("queueTemplate", Attributes{"prefix": "jobs", "maxCount": 3}), QueueSection("jobs.declared"),
+			Section("topicTemplate", Attributes{"prefix": "news", "maxCount": 3}), TopicSection("news.declared"),
+			Section("subscription", Attributes{"name": "news.declared::s"}), Section("subscription", Attributes{"name": "news.eu::s"}))
+		Start(r)
+		for source, maxCount := range map[string]int{"jobs.declared": 0, "news.declared::s": 0, "news.eu::s": 3} {
+			target, _, _ := strings.Cut(source, "::")
+			r.Publish(target, "failed")
+			rejectNext(t, r, source, "failed")
+			r.Agent(t).Await("queue", queuelink.DeadLetterName(source), Attributes{"msgDepth": 1, "maxCount": maxCount})
+		}
+	})
 }
 
 func TestCrashingConsumerLosesNoPrefetchedMessage(t *testing.T) {
