@@ -70,7 +70,7 @@ func (a *Agent) provideStores(file *config.Config, opened []*entity) error {
 // default settings while it has entities that no section has given it. A restart would open it too.
 func (a *Agent) keepDefaultStores(changes []change) (rest []change) {
 	for _, c := range changes {
-		if e := a.entity(c.key); c.after == nil && e != nil && e.config.DefaultStore != "" && a.hasOwnEntities(c.before.Str("name")) {
+		if e := a.entity(c.key); c.after == nil && e != nil && a.needsDefaultStore(e) {
 			if !isWritten(c.before) {
 				continue
 			}
@@ -81,8 +81,13 @@ func (a *Agent) keepDefaultStores(changes []change) (rest []change) {
 	return rest
 }
 
-// hasOwnEntities reports whether a broker has a template, queue or topic without a section.
-func (a *Agent) hasOwnEntities(owner string) bool {
+// needsDefaultStore reports whether a broker has a default store, and a template, queue or topic without a
+// section. No file removes such a broker, whenever it has gained them.
+func (a *Agent) needsDefaultStore(b *entity) bool {
+	owner := b.config.Str("name")
+	if b.config.DefaultStore == "" {
+		return false
+	}
 	for e := range a.entities.list.All() {
 		if e.config.IsTemplate() && e.config.Str("broker") == owner && !isWritten(e.config) {
 			return true
@@ -90,7 +95,7 @@ func (a *Agent) hasOwnEntities(owner string) bool {
 	}
 	return slices.ContainsFunc(a.server.Broker(owner).Queues(), func(q broker.QueueInfo) bool {
 		d := &q.Definition // a subscription keeps its topic, which counts in its place
-		return (d.Durable || d.Waypoint) && d.Subscription.Topic == "" && !a.hasSection(owner, d)
+		return (d.Durable || d.Waypoint) && d.Subscription.Topic == "" && !isDraining(d) && !a.hasSection(owner, d)
 	})
 }
 

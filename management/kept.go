@@ -126,10 +126,22 @@ func (a *Agent) changeOf(id sectionID) *keptfile.Change {
 	}
 	by := a.requested.nodes[id]
 	c := &keptfile.Change{Type: id.kind.Name, Key: id.key, Section: digestOf(section), Tenant: by.space, User: by.user}
-	if settings != nil {
-		c.Attributes = amqp.AppendValue(nil, givenAttributes(settings))
+	if settings == nil {
+		return c
 	}
+	given := givenAttributes(settings)
+	if a.awaitsRestart(id) && section != nil { // the request has not overridden the section's new store
+		isOfStore := func(e amqp.MapEntry) bool { return slices.Contains(storeAttributes, scalarText(e.Key)) }
+		edited := slices.DeleteFunc(givenAttributes(section), func(e amqp.MapEntry) bool { return !isOfStore(e) })
+		given = append(slices.DeleteFunc(given, isOfStore), edited...)
+	}
+	c.Attributes = amqp.AppendValue(nil, given)
 	return c
+}
+
+// awaitsRestart reports whether an entity is a broker whose section has settings that only a restart applies.
+func (a *Agent) awaitsRestart(id sectionID) bool {
+	return id.kind.Name == "broker" && a.entities.unapplied[id] && a.entity(id.key) != nil
 }
 
 // compareWithFile returns how an entity differs from what the file and the stores give it at a start,
@@ -247,9 +259,12 @@ func (a *Agent) keepChange(id sectionID) error {
 // count, because a start looks only there.
 func (a *Agent) changesDir(create bool) (keptfile.Dir, error) {
 	var dataDirs []string
-	for _, e := range a.entities.brokers {
-		if e.config.Has("dataDir") && a.writtenSection(sectionID{e.kind, e.identity}) != nil {
-			dataDirs = append(dataDirs, e.config.Str("dataDir"))
+	for _, e := range a.currentConfig.Of("broker") {
+		if id := a.idOf(e); a.awaitsRestart(id) { // the changes move with the files of the present store
+			e = a.entity(id.key).config
+		}
+		if e.Has("dataDir") {
+			dataDirs = append(dataDirs, e.Str("dataDir"))
 		}
 	}
 	dir, err := a.server.ChangesDir(dataDirs, create)

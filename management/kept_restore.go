@@ -29,7 +29,32 @@ func (a *Agent) readChanges() error {
 	for _, c := range all {
 		kept.onDisk[sectionID{a.kindOf(c.Type), c.Key}], kept.last = c, max(kept.last, c.Number)
 	}
-	return err
+	return cmp.Or(err, a.restoreBrokerSettings())
+}
+
+// restoreBrokerSettings gives the file's brokers their kept settings before they are opened, so that a
+// start never has to close one in order to change its store.
+func (a *Agent) restoreBrokerSettings() error {
+	for _, e := range a.entities.brokers {
+		id := sectionID{e.kind, e.identity}
+		c := a.kept.onDisk[id]
+		if c == nil || c.Attributes == nil || c.Section != digestOf(a.writtenSection(id)) {
+			continue
+		}
+		given, err := c.Given()
+		if _, has := given.Get("dataDir"); !has && e.config.Has("dataDir") { // the file's durable queues need it
+			given = append(given, amqp.MapEntry{Key: "dataDir", Value: e.config.Str("dataDir")})
+		}
+		var settings *config.Entity
+		if err == nil {
+			settings, err = a.normalize(e.kind.EntityType, fromAMQP(given).(map[string]any))
+		}
+		if err != nil {
+			return fmt.Errorf("cannot restore the %s from %s: %w", id.key, a.kept.dir.PathOf(c), err)
+		}
+		a.entities.replaceConfig(e, settings)
+	}
+	return nil
 }
 
 // RestoreChanges repeats the kept changes to all entities but the core objects, which [Agent.LoadObjects]
@@ -121,12 +146,16 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 	if err != nil {
 		return err
 	}
+	if exists && k.Name == "broker" {
+		if given == nil { // the request has had the operator's consent
+			return a.removeEntity(a.entity(identity))
+		}
+		return nil // restoreBrokerSettings has applied it
+	}
 	if exists && given != nil && k.Allows(opUpdate) && a.runOwn(k, opUpdate, identity, withResets(given, a.writtenSection(id))) == nil {
 		return nil
 	}
-	if e := a.entity(identity); exists && e != nil && k.Name == "broker" { // the request has had the operator's consent
-		err = a.removeEntity(e)
-	} else if exists {
+	if exists {
 		err = a.runOwn(k, opDelete, identity, nil)
 	}
 	if err != nil || given == nil {

@@ -168,7 +168,7 @@ func withRunningStore(section, running *config.Entity) (_ *config.Entity, kept [
 func (a *Agent) removeBrokers(r *Reload, changes []change) {
 	for _, c := range changes {
 		e := a.entity(c.key)
-		if c.after != nil || e == nil {
+		if c.after != nil || e == nil || a.needsDefaultStore(e) {
 			continue
 		}
 		name := c.before.Str("name")

@@ -259,3 +259,39 @@ func TestChangesOutliveTheBrokerWhoseDataDirHadThem(t *testing.T) {
 		t.Errorf("the restart has lost a part of\n%s", want)
 	}
 }
+
+func TestPostponedRemovalSparesALaterQueue(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+"queue { name: old }")
+	r.enqueue("old", 1)
+	r.mustReload(listenerL)
+	r.mustManage("create --type queue --name later; purge --name old")
+	r.awaitLog("has stopped waiting: broker/old deleted")
+	r.enqueue("later", 1)
+	if got := r.restart(listenerL).storedQueue("later").Count; got != 1 {
+		t.Errorf("the later queue has %d messages, want 1", got)
+	}
+}
+
+func TestKeptBrokerOpensWithItsStore(t *testing.T) {
+	t.Parallel()
+	const interval = "broker { sync: interval }\n"
+	for _, tt := range []struct{ first, reloaded, requests, next string }{
+		{"broker { }\n", interval, "update --type broker --name broker maxQueues=9", interval},
+		{"", "", "create --type broker sync=interval maxQueues=9", "queue { name: filed }"},
+		{"", "", "create --type broker sync=interval maxQueues=9 dataDir=" + t.TempDir(), "queue { name: filed }"},
+		{"broker { }\n", "", "delete --type broker --name broker; create --type broker sync=interval maxQueues=9", "broker { }\n"},
+	} {
+		r := start(t, listenerL+tt.first)
+		if tt.reloaded != "" {
+			r.mustReload(listenerL + tt.reloaded)
+		}
+		r.mustManage(tt.requests + "; create --type queue --name q")
+		r.enqueue("q", 1)
+		r = r.restart(listenerL + tt.next)
+		got := r.manage("read --type broker --name broker")
+		if !strings.Contains(got, `"sync": "interval"`) || !strings.Contains(got, `"maxQueues": 9`) || len(r.Broker("broker").Queues()) != 1+strings.Count(tt.next, "filed") || r.storedQueue("q").Count != 1 {
+			t.Errorf("%+v: the broker has %d queues, and is %s", tt, len(r.Broker("broker").Queues()), got)
+		}
+	}
+}

@@ -89,7 +89,7 @@ var table = []*Operation{
 	declare("update --type TYPE --name NAME ATTRIBUTE=VALUE...", attributeWords, slices.Concat(entityOptions, []string{"stdin"}),
 		"Change attributes of an entity, and print all its attributes. An ATTRIBUTE without =VALUE is cleared. A change that drops messages needs ifEmpty=no.", "--type queue --name orders maxCount=5000"),
 	declare("delete --type TYPE --name NAME [ARGUMENT=VALUE...]", noWords, keywordOptions,
-		"Delete an entity. The arguments need --type queue; ifEmpty and ifUnused also apply to a topic or subscription.", "--type queue --name orders"),
+		"Delete an entity. The arguments need --type queue; ifEmpty and ifUnused also apply to a topic or subscription, and ifEmpty to a broker.", "--type queue --name orders"),
 
 	declare("send ADDRESS [BODY...]", ownWords, []string{"count", "durable", "ttl", "stdin", "body", "properties"},
 		"Send one message for each body, and wait until each is accepted.", "orders hello --durable").meaning(map[string]string{
@@ -182,12 +182,12 @@ func (o *Operation) keywordNames() (names []string) {
 	return names
 }
 
-// typeWithArguments returns the first entity type that declares arguments for an operation, or nil.
-func typeWithArguments(operation string) *config.EntityType {
+// typeWithArguments returns the first of the entity types that declare the most arguments for an operation, or nil.
+func typeWithArguments(operation string) (most *config.EntityType) {
 	for _, t := range config.Types() {
-		if _, ok := t.Arguments[operation]; ok {
-			return t
+		if arguments, ok := t.Arguments[operation]; ok && (most == nil || len(arguments) > len(most.Arguments[operation])) {
+			most = t
 		}
 	}
-	return nil
+	return most
 }
