@@ -66,14 +66,18 @@ func (a *Agent) provideStores(file *config.Config, opened []*entity) error {
 	return nil
 }
 
-// keepDefaultStores changes a reload's removals of brokers, so that one with a default store stays with
-// default settings while it has entities that no section has given it. A restart would open it too.
-func (a *Agent) keepDefaultStores(changes []change) (rest []change) {
+// spareBrokers changes what a reload does to brokers, so that they end up as a restart would open them.
+// A broker that sections only imply is no edit of one that a request has defined. A removed broker that
+// needs its default store stays, with default settings.
+func (a *Agent) spareBrokers(changes []change) (rest []change) {
 	for _, c := range changes {
-		if e := a.entity(c.key); c.after == nil && e != nil && a.needsDefaultStore(e) {
-			if !isWritten(c.before) {
-				continue
-			}
+		e := a.entity(c.key)
+		isImplied := !isWritten(c.after) && a.writtenSection(sectionID{c.kind, c.key}) == nil && !isWritten(c.before)
+		switch {
+		case e == nil:
+		case isImplied && (!isDefault(e.config) || a.needsDefaultStore(e)):
+			continue
+		case c.after == nil && a.needsDefaultStore(e):
 			c.after, _, _ = config.Normalize(c.kind.EntityType, map[string]any{"name": c.before.Str("name")})
 		}
 		rest = append(rest, c)
@@ -141,7 +145,7 @@ func (a *Agent) checkBrokerRemoval(e *entity) error {
 	name := e.config.Str("name")
 	err := a.checkStoredMessages(e, func(d *queue.Definition) bool { return !isDraining(d) && !a.hasSection(name, d) })
 	if err != nil {
-		return fmt.Errorf("%w, so it is kept. To close it anyway, run %s", err, a.suggest("delete", "broker", e.identity).Words("ifEmpty=no"))
+		return fmt.Errorf("%w, so it is kept until the router restarts. To close it now, run %s", err, a.suggest("delete", "broker", e.identity).Words("ifEmpty=no"))
 	}
 	return nil
 }

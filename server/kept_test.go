@@ -295,3 +295,17 @@ func TestKeptBrokerOpensWithItsStore(t *testing.T) {
 		}
 	}
 }
+
+func TestImpliedBrokerLeavesARequestedOneAlone(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL)
+	r.mustManage("create --type broker maxQueues=9 dataDir=" + t.TempDir() + "; create --type queue --name q")
+	for _, sections := range []string{"queue { name: filed }", ""} {
+		if done := must(r.reloadText(listenerL + sections))(t); len(done.Done) != 1 || len(done.Left)+len(done.Failed) > 0 {
+			t.Errorf("the reload of %q: %+v", sections, done)
+		}
+		if r = r.restart(listenerL + sections); !strings.Contains(r.sections(), "maxQueues: 9") || r.storedQueue("q").Definition.Name == "" {
+			t.Fatalf("after %q and a restart, the router has\n%s", sections, r.sections())
+		}
+	}
+}
