@@ -149,3 +149,16 @@ func (a *Agent) checkBrokerRemoval(e *entity) error {
 	}
 	return nil
 }
+
+// checkDataDirsStay refuses a file that takes the dataDir from a broker with stored messages, because
+// the next start would leave them behind.
+func (a *Agent) checkDataDirsStay(changes []change) error {
+	for _, c := range changes {
+		if e := a.entity(c.key); e != nil && c.after != nil && !c.after.Has("dataDir") {
+			if a.checkStoredMessages(e, func(*queue.Definition) bool { return true }) != nil {
+				return sectionError{c.after, fmt.Sprintf("%s has messages in %s, which a restart would leave behind: give its section that dataDir", c.key, e.config.Str("dataDir"))}
+			}
+		}
+	}
+	return nil
+}

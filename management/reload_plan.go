@@ -50,7 +50,7 @@ func (a *Agent) diffOthers(file *config.Config, c *reloadChanges) error {
 	}
 	c.stored = removalsFirst(c.stored)
 	c.brokers = a.withNeededBrokers(file, a.spareBrokers(c.brokers), slices.Concat(c.entities, c.stored))
-	err := a.checkReload(slices.Concat(c.vhosts, c.entities, c.brokers))
+	err := errors.Join(a.checkReload(slices.Concat(c.vhosts, c.entities, c.brokers)), a.checkDataDirsStay(c.brokers))
 	if a.currentConfig.Shared == nil && file.HasSameOwnFile(a.currentConfig) && file.Shared != nil {
 		return err // a follower's first text has no predecessor to keep, so its conflicting queues fail singly, as at a start
 	}

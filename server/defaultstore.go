@@ -64,8 +64,14 @@ func (s *Server) dirOfBroker(e *config.Entity) (string, error) {
 	if isSameFile(configured, dir) {
 		return configured, nil
 	}
-	if left, _, err := store.Inspect(dir); err != nil || left.Queues > 0 {
+	switch left, _, err := store.Inspect(dir); {
+	case err == nil && left.Queues == 0:
+	case !store.Exists(configured):
 		return "", fmt.Errorf("the broker has queues in its default store %s, which it would no longer open: move the files of that folder into %s, or delete it", dir, configured)
+	case err != nil || left.Messages > 0: // moving the files would overwrite the other store
+		return "", fmt.Errorf("%s has a store, and the broker also has messages in its default store %s: start it without the dataDir and consume them, or delete that folder", configured, dir)
+	default:
+		s.logf(logging.Container, logging.Warning, "Broker %s: its default store %s has %d empty queues or topics, and is not opened, because the broker has a dataDir", name, dir, left.Queues)
 	}
 	return configured, nil
 }

@@ -212,3 +212,24 @@ func TestGeneratedIDIsKeptUnlessAnotherProcessHoldsIt(t *testing.T) {
 		t.Errorf("the second process is not refused the store: %s", got)
 	}
 }
+
+func TestDataDirReturnsAfterAStartWithoutIt(t *testing.T) {
+	t.Parallel()
+	const queue = listenerL + "queue { name: q }\n"
+	conf := queue + section("broker", "dataDir: "+t.TempDir())
+	r := start(t, conf)
+	r.enqueue("q", 2)
+	if err := r.Reload(parse(t, queue+"broker { }")); !strings.Contains(errorText(err), "a restart would leave behind") {
+		t.Errorf("a reload without the dataDir: %v", err)
+	}
+	if r = r.restart(queue).restart(conf); r.storedQueue("q").Count != 2 {
+		t.Fatal("the messages of the dataDir are missing")
+	}
+	r = r.restart(queue)
+	r.enqueue("q", 1)
+	r.shutDown()
+	_, err := New(parse(t, conf), Options{StateDir: r.opts.StateDir, Logs: memoryLog(t)})
+	if got := errorText(err); !strings.Contains(got, "also has messages") || strings.Contains(got, "move") {
+		t.Errorf("got %q, want a refusal that advises no move", got)
+	}
+}
