@@ -84,7 +84,7 @@ func TestBulkOperationsYieldTheLock(t *testing.T) {
 		{"purge", amqp.Opt[uint32]{}, operator(func(b *broker.Broker) { b.Purge("q", 0) }), there, 0},
 		{"move", amqp.Opt[uint32]{}, operator(func(b *broker.Broker) { b.MoveSelected("", "q", "dead", broker.Selection{}, 0) }), there, 0},
 		{"a ring becomes smaller", amqp.Opt[uint32]{}, operator(func(b *broker.Broker) {
-			b.UpdateFor("", queue.Definition{Name: "q", Ring: true, MaxCount: 1})
+			b.UpdateDropping("", queue.Definition{Name: "q", Ring: true, MaxCount: 1})
 		}), there, 1},
 		{"all expire", amqp.Some[uint32](1000), operator(func(*broker.Broker) {}), there, 0},
 	} {

@@ -180,7 +180,8 @@ def serve_qdrouter(
         ("log", {"module": "DEFAULT", "enable": "warning+"}),
         ("broker", {"name": "b", "dataDir": host.folder / "data"}),
         ("topic", {"name": TOPIC_PREFIX + "durable", "maxSize": 0}),
-        *(("queue", {"name": queue, "maxSize": 0}) for queue in ("durable", "other")),
+        ("queue", {"name": "durable", "maxSize": 0}),
+        ("queue", {"name": "other", "maxSize": 0}),
         ("queue", {"name": "transient", "maxSize": 0, "durable": "no"}),
         *more,
     ]
