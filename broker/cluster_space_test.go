@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
 	"qdrouter/internal/testkit/smalldisk"
 	"qdrouter/internal/testkit/testsize"
 )
@@ -117,6 +118,9 @@ func TestClusterWithUnequalDisks(t *testing.T) {
 		return
 	}
 	f := startOnDisks(t, 1024, 440, 220)
+	if reserve := f.all["n3"].StoreStats().Reserve; reserve != store.FullReserve {
+		t.Fatalf("a new member on a small disk has a reserve of %d bytes", reserve)
+	}
 	last, lastAccepted := int64(0), time.Now()
 	accepted := f.sendUntil("the leader to pause its senders", 512<<10, func(accepted int64) bool {
 		if accepted != last {

@@ -29,8 +29,7 @@ type Options struct {
 	// are available from Read.
 	Memory int64
 
-	// Reserve is how many bytes should stay free on the disk; 0 = [reserveFor] its size, or for a
-	// Replica 128 MiB. See [Store.Full].
+	// Reserve is how many bytes should stay free on the disk; 0 = [reserveFor] its size. See [Store.Full].
 	Reserve int64
 
 	// Free, if not nil, replaces statfs as the source of the free bytes on a directory's disk.
@@ -73,9 +72,7 @@ func (o Options) withDefaults(dir string) Options {
 	if o.Free == nil {
 		o.Free = diskio.FreeBytes
 	}
-	if o.Reserve == 0 && o.Replica { // a Raft log and the leader's entries in flight need space on any disk
-		o.Reserve = defaultReserve
-	} else if o.Reserve == 0 {
+	if o.Reserve == 0 {
 		size, _ := diskio.SizeOfDisk(dir) // a fault shows when the files are opened
 		o.Reserve = reserveFor(size)
 	}
@@ -104,6 +101,9 @@ const (
 
 // The bounds of the default reserve. The lower one still lets consumers empty a full store.
 const defaultReserve, minReserve = 128 << 20, 16 << 20
+
+// FullReserve is the reserve on a large disk.
+const FullReserve = defaultReserve
 
 // reserveFor returns how many bytes should stay free on a disk of that size, which is 0 if it is unknown.
 func reserveFor(disk int64) int64 {
