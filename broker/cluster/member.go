@@ -164,7 +164,7 @@ func New(o Options) (*Member, error) {
 		o.Logf = func(string, ...any) {}
 	}
 	o.Store.Interval = time.Second // the Raft log already makes each operation durable
-	if o.Store.Reserve == 0 { // the Raft log and the leader's entries in flight need that space on a small disk too
+	if o.Store.Reserve == 0 {      // the Raft log and the leader's entries in flight need that space on a small disk too
 		o.Store.Reserve = store.FullReserve
 	}
 	if o.Store.Logf == nil {
