@@ -2,7 +2,7 @@
 
 import { html } from "htm/preact";
 import { render } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import * as api from "./api.js";
 import { Clusters } from "./clusters.js";
 import { Configure } from "./configure.js";
@@ -38,7 +38,7 @@ const go = (route) => void (location.hash = hashOf(route));
 
 function useRoute() {
   const [at, setAt] = useState(read);
-  useEffect(() => {
+  useLayoutEffect(() => { // useEffect would listen a frame later, and miss a change in between
     const moved = () => setAt(read());
     addEventListener("hashchange", moved);
     return () => removeEventListener("hashchange", moved);

@@ -1,6 +1,6 @@
 // The network as it was seen last, and how its rates went before. One loop asks for all of the page.
 
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import * as api from "./api.js";
 import { readyOf } from "./health.js";
 import { queueKey } from "./model.js";
@@ -25,7 +25,7 @@ function changed() {
 /** Draws a component again whenever the store changes. */
 export function useStore() {
   const [, redraw] = useState({});
-  useEffect(() => {
+  useLayoutEffect(() => { // useEffect would subscribe a frame later, and miss a change in between
     listeners.add(redraw);
     return () => listeners.delete(redraw);
   }, []);
