@@ -23,7 +23,7 @@ import (
 //   - A commit is written only when its journal has space for it and the file has space for its
 //     messages.
 func (s *Store) journalReserve() int64 { return s.fileReserve() / 4 }
-func (s *Store) fileReserve() int64    { return max(min(s.opt.Reserve, defaultReserve)/8, 2<<20) }
+func (s *Store) fileReserve() int64    { return max(min(s.opt.Reserve, FullReserve)/8, 2<<20) }
 
 const (
 	checkEvery = time.Second            // how often the free space is measured

@@ -99,18 +99,18 @@ const (
 	maxCommitBytes = 8 << 20
 )
 
-// The bounds of the default reserve. The lower one still lets consumers empty a full store.
-const defaultReserve, minReserve = 128 << 20, 16 << 20
+// FullReserve is the default reserve on a large disk, in bytes.
+const FullReserve = 128 << 20
 
-// FullReserve is the reserve on a large disk.
-const FullReserve = defaultReserve
+// minReserve is the default reserve on a small disk. It still lets consumers empty a full store.
+const minReserve = 16 << 20
 
 // reserveFor returns how many bytes should stay free on a disk of that size, which is 0 if it is unknown.
 func reserveFor(disk int64) int64 {
 	if disk == 0 {
-		return defaultReserve
+		return FullReserve
 	}
-	return min(max(disk/16, minReserve), defaultReserve)
+	return min(max(disk/16, minReserve), FullReserve)
 }
 
 // ErrClosed is the result of operations after Close.
