@@ -102,8 +102,8 @@ func givenAttributes(e *config.Entity) (given amqp.Map) {
 	return given
 }
 
-// digestOf identifies what a section says. It is "" for nil.
-func digestOf(section *config.Entity) string {
+// sectionDigest returns a hash of the attributes that a section sets, or "" if section is nil.
+func sectionDigest(section *config.Entity) string {
 	if section == nil {
 		return ""
 	}
@@ -125,7 +125,7 @@ func (a *Agent) changeOf(id sectionID) *keptfile.Change {
 		return nil
 	}
 	by := a.requested.nodes[id]
-	c := &keptfile.Change{Type: id.kind.Name, Key: id.key, Section: digestOf(section), Tenant: by.space, User: by.user}
+	c := &keptfile.Change{Type: id.kind.Name, Key: id.key, Section: sectionDigest(section), Tenant: by.space, User: by.user}
 	if settings == nil {
 		return c
 	}

@@ -38,7 +38,7 @@ func (a *Agent) restoreBrokerSettings() error {
 	for _, e := range a.entities.brokers {
 		id := sectionID{e.kind, e.identity}
 		c := a.kept.onDisk[id]
-		if c == nil || c.Attributes == nil || c.Section != digestOf(a.writtenSection(id)) {
+		if c == nil || c.Attributes == nil || c.Section != sectionDigest(a.writtenSection(id)) {
 			continue
 		}
 		given, err := c.Given()
@@ -106,7 +106,7 @@ func (a *Agent) repeatChanges(ofKind func(*entityKind) bool) error {
 	})
 	for _, id := range ids {
 		c := onDisk[id]
-		if c.Section != digestOf(a.writtenSection(id)) || (c.Attributes == nil && a.isNeededByFile(id)) {
+		if c.Section != sectionDigest(a.writtenSection(id)) || (c.Attributes == nil && a.isNeededByFile(id)) {
 			a.infof("The file has changed for %s, so it replaces what a request had set", id.key)
 			a.kept.touch(id)
 			continue
