@@ -163,7 +163,7 @@ func (a *Agent) compareWithFile(id sectionID, section *config.Entity) (*config.E
 		if a.runningBroker(broker) == nil || a.server.Cluster(broker) != nil { // a cluster's queues in memory end with each leader
 			return nil, saved
 		}
-		if q, ok := a.nodeOf(k, broker, name); ok && !isDraining(&q.Definition) {
+		if q, ok := a.nodeOf(k.Name, broker, name); ok && !isDraining(&q.Definition) {
 			if q.Definition.Durable {
 				return nil, saved
 			}

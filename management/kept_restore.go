@@ -138,7 +138,7 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 	} else if k.isOfBroker() {
 		owner, name := a.splitIdentity(identity)
 		var q broker.QueueInfo
-		if q, exists = a.nodeOf(k, owner, name); q.Definition.Durable { // it has taken the name since, and the store has its settings
+		if q, exists = a.nodeOf(k.Name, owner, name); q.Definition.Durable { // it has taken the name since, and the store has its settings
 			return nil
 		}
 	}
@@ -265,7 +265,7 @@ func (a *Agent) repeatsNode(k *entityKind, req *Request) string {
 		return ""
 	}
 	id := sectionID{k, sectionKey(e)}
-	q, exists := a.nodeOf(k, e.Str("broker"), e.Str("name"))
+	q, exists := a.nodeOf(k.Name, e.Str("broker"), e.Str("name"))
 	_, requested := a.requested.nodes[id]
 	if !exists || !a.matchesSection(&q.Definition, e) {
 		return ""

@@ -81,13 +81,11 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 	return removals
 }
 
-// storedAs returns the queue, topic or subscription of a section, or nil. A section that was
-// skipped has not created what has its name.
+// storedAs returns the broker's entity with the name and type of a section, or nil. An entity of another type
+// does not count, because the section was skipped and has not created it.
 func (a *Agent) storedAs(e *config.Entity) *queueRow {
-	if b := a.server.Broker(e.Str("broker")); b != nil {
-		if info, ok := b.Queue(e.Str("name")); ok && sections.TypeOf(&info.Definition) == e.Type.Name {
-			return &queueRow{broker: e.Str("broker"), QueueInfo: info}
-		}
+	if info, ok := a.nodeOf(e.Type.Name, e.Str("broker"), e.Str("name")); ok {
+		return &queueRow{broker: e.Str("broker"), QueueInfo: info}
 	}
 	return nil
 }

@@ -172,16 +172,18 @@ func (a *Agent) touchSelected(k *entityKind, req *Request) {
 	}
 }
 
-// nodeOf returns the entity of a type that a running broker has under a name.
-func (a *Agent) nodeOf(k *entityKind, owner, name string) (q broker.QueueInfo, ok bool) {
+// nodeOf looks up a name at the running broker owner. ok reports whether the name belongs to an entity of the
+// given type. If it belongs to a queue, topic, subscription or source of another type, q still describes that
+// entity, unless the lookup is for a bridge.
+func (a *Agent) nodeOf(typeName, owner, name string) (q broker.QueueInfo, ok bool) {
 	b := a.runningBroker(owner)
 	if b == nil {
 		return q, false
 	}
-	if k.Name == "replicationBridge" {
+	if typeName == "replicationBridge" {
 		bridge, ok := bridgeInfo(b, name)
 		return broker.QueueInfo{Definition: bridge.Definition}, ok
 	}
 	q, ok = b.Queue(name)
-	return q, ok && sections.TypeOf(&q.Definition) == k.Name
+	return q, ok && sections.TypeOf(&q.Definition) == typeName
 }
