@@ -172,28 +172,40 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 			continue
 		}
 		name := c.before.Str("name")
-		if kept := a.keptSection(name); kept != nil {
-			r.Pending = append(r.Pending, c.describeKeptBroker(kept))
-			a.listUnapplied(c, c.describeKeptBroker(kept))
-		} else if err := a.checkBrokerRemoval(e); err != nil {
+		kept := a.keptSection(name)
+		pending, err := a.judgeBrokerRemoval(e, kept, false)
+		if pending == "" && err == nil {
+			err = a.removeEntity(e)
+		}
+		switch {
+		case err != nil:
 			a.reportFailure(r, c, err)
-		} else if a.hasDrainingQueues(name) {
-			a.drainingBrokers[name] = true
-			r.Pending = append(r.Pending, c.describeDrainingBroker())
-		} else if err := a.removeEntity(e); err != nil {
-			a.reportFailure(r, c, err)
-		} else {
+		case pending == "":
 			r.addDone(c)
+		case kept != nil:
+			r.Pending = append(r.Pending, pending)
+			a.listUnapplied(c, pending)
+		default:
+			r.Pending = append(r.Pending, pending)
+			a.drainingBrokers[name] = true
 		}
 	}
 }
 
-func (c *change) describeKeptBroker(kept *config.Entity) string {
-	return fmt.Sprintf("%s: it is kept until its %s '%s' is deleted", c.key, kept.Type.Name, kept.Str("name"))
-}
-
-func (c *change) describeDrainingBroker() string {
-	return c.key + " is closed when its queues have drained"
+// judgeBrokerRemoval decides the removal of the broker e, for a reload and for its dry run. It returns why the removal
+// must wait or why it is refused, or neither if the broker can be closed now. kept is a section that the broker keeps,
+// or nil. A dry run sets wouldDrain if the reload would start to drain one of the broker's queues.
+func (a *Agent) judgeBrokerRemoval(e *entity, kept *config.Entity, wouldDrain bool) (pending string, err error) {
+	if kept != nil {
+		return fmt.Sprintf("%s: it is kept until its %s '%s' is deleted", e.identity, kept.Type.Name, kept.Str("name")), nil
+	}
+	if err := a.checkBrokerRemoval(e); err != nil {
+		return "", err
+	}
+	if wouldDrain || a.hasDrainingQueues(e.config.Str("name")) {
+		return e.identity + " is closed when its queues have drained", nil
+	}
+	return "", nil
 }
 
 // keptSection returns a queue, topic or subscription section of a broker that the current reload has failed to remove, or nil.

@@ -120,14 +120,15 @@ type remains struct {
 // planBrokerRemovals describes what [Agent.removeBrokers] would do.
 func (a *Agent) planBrokerRemovals(r *Reload, changes []change, left remains) {
 	for _, c := range changes {
-		switch name := c.section().Str("name"); {
-		case c.after != nil || a.entity(c.key) == nil:
-		case left.kept[name] != nil:
-			r.Pending = append(r.Pending, c.describeKeptBroker(left.kept[name]))
-		case a.checkBrokerRemoval(a.entity(c.key)) != nil:
-			r.Failed = append(r.Failed, c.key+": "+oneLine(a.checkBrokerRemoval(a.entity(c.key))))
-		case left.draining[name] || a.hasDrainingQueues(name):
-			r.Pending = append(r.Pending, c.describeDrainingBroker())
+		e, name := a.entity(c.key), c.section().Str("name")
+		if c.after != nil || e == nil {
+			continue
+		}
+		switch pending, err := a.judgeBrokerRemoval(e, left.kept[name], left.draining[name]); {
+		case err != nil:
+			r.Failed = append(r.Failed, c.key+": "+oneLine(err))
+		case pending != "":
+			r.Pending = append(r.Pending, pending)
 		default:
 			r.addDone(c)
 		}
