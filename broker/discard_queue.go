@@ -23,13 +23,14 @@ func (n *node) deadLetterAddress(k *core) string {
 	return n.q.Definition.NamedDeadLetterAddress()
 }
 
-// usesDefaultDeadLetters reports whether the default applies to the queue's failed messages: they
-// go to its default dead-letter queue or, if it is such a queue, stay in it.
+// usesDefaultDeadLetters reports whether the queue handles failed messages in the default way. They go to its
+// default dead-letter queue, or stay in the queue if it is a default dead-letter queue itself.
 func (n *node) usesDefaultDeadLetters(k *core) bool {
 	return n.q.Definition.DeadLetterAddress == "" && n.topic == nil && n.holdsClientMessages() && !n.isShortLived(k)
 }
 
-// goesToDefault reports whether the default applies to a message that is discarded for the cause c.
+// goesToDefault reports whether a message that is discarded for the cause c gets the default dead-letter
+// handling.
 func (n *node) goesToDefault(k *core, c *cause) bool {
 	return c.reason == queue.DeadLettered && n.usesDefaultDeadLetters(k)
 }
@@ -43,7 +44,8 @@ func (n *node) keepsFailed(k *core) bool {
 // non-durable subscription.
 func (n *node) isShortLived(k *core) bool {
 	d := n.q.Definition
-	isDynamic := !d.Durable && d.Lifetime != queue.Manual && strings.Contains(d.Name, k.opts.Dynamic.Name) // a tenant's prefix may come first
+	// A dynamic queue's name may start with a tenant's prefix.
+	isDynamic := !d.Durable && d.Lifetime != queue.Manual && strings.Contains(d.Name, k.opts.Dynamic.Name)
 	return n.isVolatile() || isDynamic
 }
 
@@ -53,7 +55,8 @@ func (k *core) deadLetterSource(name string) *node {
 	if source == "" {
 		return nil
 	}
-	// Only the exact name counts: "acme/.dead" is a tenant's, although its source is a spelling of "acme".
+	// Only the exact name counts. For example, "acme/.dead" belongs to the tenant acme, although its source name
+	// "acme/" also finds the queue "acme".
 	if n := k.lookupConfigured(source); n != nil && n.usesDefaultDeadLetters(k) && n.deadLetterAddress(k) == name {
 		return n
 	}
@@ -69,8 +72,8 @@ func (n *node) deadLetterQueue(k *core) *node {
 	return k.nodes[queuelink.DeadLetterName(n.q.Definition.Name)]
 }
 
-// findDestination returns the queue or topic for the messages that n discards for the cause c, and
-// creates it if necessary and possible.
+// findDestination returns the queue or topic for the messages that n discards for the cause c. It creates a
+// missing destination if it can.
 func (n *node) findDestination(k *core, name address.Name, c *cause) (*node, *amqp.Error) {
 	if !n.goesToDefault(k, c) {
 		if e := n.admitDeadLetterQueue(k, name); e != nil {
@@ -97,8 +100,8 @@ func errNameTaken(name address.Name, by string) *amqp.Error {
 	return &amqp.Error{Description: fmt.Sprintf("%q, the name of the default dead-letter queue, belongs to %s", name, by)}
 }
 
-// admitDefaultQueue returns why the user who is charged for n cannot have its default dead-letter
-// queue too, or nil.
+// admitDefaultQueue returns an error if the default dead-letter queue of n would exceed a quota of the user
+// who is charged for n.
 func (n *node) admitDefaultQueue(k *core) *amqp.Error {
 	k.classifyQueues()
 	if n.onDemand == nil {
@@ -117,22 +120,25 @@ func (n *node) deadLetterTemplate(k *core, name string) *Template {
 	return nil
 }
 
-// deadLetterDefinition returns the definition of the default dead-letter queue, called name, of a
-// queue with the settings source. It has none of the settings that drop dead letters. If the source
-// is of a template, the template that covers the name sets its limits, so that the name gives a
-// client no more than another would.
+// deadLetterDefinition returns the definition of the default dead-letter queue called name, whose source
+// queue has the definition source. The result has none of the settings that drop dead letters. If the source
+// comes from a template, the template that covers name sets the limits, so that a client cannot get higher
+// limits by using a dead-letter queue's name.
 func (k *core) deadLetterDefinition(name string, source *queue.Definition, isOfTemplate bool) queue.Definition {
-	d := k.opts.Dynamic // the broker's default limits
+	// The definition starts with the broker's default limits.
+	d := k.opts.Dynamic
 	d.Name, d.Durable, d.Events, d.Lifetime = name, source.Durable, source.Events, queue.Manual
 	if t, ok := k.templates.Match(name); ok && isOfTemplate {
 		limits := &t.Definition
 		d.MaxCount, d.FlowStopCount, d.FlowResumeCount = limits.MaxCount, limits.FlowStopCount, limits.FlowResumeCount
 		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = limits.MaxSize, limits.FlowStopSize, limits.FlowResumeSize
-		d.ExpiryAddress = limits.ExpiryAddress // for the messages of limitSentTTL
+		// The expiry address receives the messages that expire by the TTL from limitSentTTL.
+		d.ExpiryAddress = limits.ExpiryAddress
 	} else if source.MaxSize == 0 || (d.MaxSize > 0 && source.MaxSize > d.MaxSize) {
 		d.MaxSize, d.FlowStopSize, d.FlowResumeSize = source.MaxSize, source.FlowStopSize, source.FlowResumeSize
 	}
-	if s := source.Subscription; source.Lifetime != queue.Manual || (s.Topic != "" && !s.Declared) { // no operator will clean up after such a source
+	// No operator manages such a source, so its dead-letter queue deletes itself when it is unused and empty.
+	if s := source.Subscription; source.Lifetime != queue.Manual || (s.Topic != "" && !s.Declared) {
 		d.Lifetime = queue.WithoutLinksOrMessages
 	}
 	return d
@@ -146,14 +152,14 @@ func (n *node) limitSentTTL(k *core, m *queue.Message) {
 	}
 }
 
-// createFromTemplate creates the queue or topic name of the template t. A consumer of dead letters
-// may come before the first one, and even before their source, so the name of a default dead-letter
-// queue gets such a queue. creator is as for findOrCreate.
+// createFromTemplate creates the queue or topic called name from the template t. If name is that of a default
+// dead-letter queue, it creates such a queue, because a consumer may attach before the first dead letter
+// arrives, and even before the source queue exists. creator has the same meaning as in findOrCreate.
 func (k *core) createFromTemplate(t *Template, name string, creator *quota.Account) (*node, *amqp.Error) {
 	switch source := k.deadLetterSource(name); {
 	case source != nil && source.role == queue.Live && source.handoverDeadline == 0:
 		return source.createDeadLetterQueue(k)
-	case t.Definition.Topic.Enabled && (source != nil || strings.Contains(name, queuelink.DeadLetterMark)): // a topic would block the dead letters
+	case t.Definition.Topic.Enabled && (source != nil || strings.Contains(name, queuelink.DeadLetterMark)): // a topic with this name would block the dead letters
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
 			"there is no dead-letter queue %q yet: attach again when its source %q exists at this broker", name, queuelink.DeadLetterSource(name))}
 	}
@@ -167,8 +173,8 @@ func (k *core) createFromTemplate(t *Template, name string, creator *quota.Accou
 	return k.createOnDemand(&d, t, creator)
 }
 
-// createDeadLetterQueue creates the default dead-letter queue of n, and charges it to the same
-// user.
+// createDeadLetterQueue creates the default dead-letter queue of n, and charges it to the user who is charged
+// for n.
 func (n *node) createDeadLetterQueue(k *core) (*node, *amqp.Error) {
 	if e := n.admitDefaultQueue(k); e != nil {
 		return nil, e
@@ -193,8 +199,8 @@ func (n *node) createDeadLetterQueue(k *core) (*node, *amqp.Error) {
 	return made, e
 }
 
-// passEventsOn changes the replication of the queue's default dead-letter queue along with its own,
-// whose previous setting is was.
+// passEventsOn copies a changed replication setting from the queue to its default dead-letter queue, if that
+// queue still has the previous setting, was.
 func (n *node) passEventsOn(k *core, was queue.Events) {
 	events := n.q.Definition.Events
 	if events == was {
@@ -207,8 +213,8 @@ func (n *node) passEventsOn(k *core, was queue.Events) {
 	}
 }
 
-// checkDeadLetters returns why policy refuses a direct client's receiver at n, if that is a default
-// dead-letter queue.
+// checkDeadLetters returns an error if n is a default dead-letter queue and policy forbids a directly
+// connected client to receive from it.
 func (c *conn) checkDeadLetters(n *node, a *amqp.Attach) *amqp.Error {
 	if c.supervisor == nil || n.topic != nil || queuelink.DeadLetterSource(n.q.Definition.Name) == "" {
 		return nil

@@ -18,9 +18,9 @@ func (b *Broker) openStore(dir string) (*store.Store, error) {
 	return store.Open(dir, store.Options{Interval: o.Interval, Memory: o.Memory, Logf: o.Logf, Problems: o.Problems, Fault: o.Fault, Free: o.Free})
 }
 
-// CreateStore gives a running broker that has no store a new one in dir, for the durable queues that
-// it creates from now on. Its present queues stay in memory. After an error, the broker is unchanged
-// and dir does not exist, unless it had a store already.
+// CreateStore creates a store in dir for a running broker that has none. Durable queues that are created
+// later use the store, and existing queues stay in memory. After an error, the broker is unchanged and dir is
+// removed, unless another process has a store there.
 func (b *Broker) CreateStore(dir string) error {
 	if store.Exists(dir) {
 		return fmt.Errorf("another process has created a store in %s: restart the router to open it", dir)
@@ -31,12 +31,12 @@ func (b *Broker) CreateStore(dir string) error {
 			err = fmt.Errorf("the disk of %s is full: it needs more than %d MiB of free space", dir, s.Reserve()>>20)
 		}
 		if err != nil {
-			_ = s.Close() // its files are removed
+			_ = s.Close() // the store's files are removed below
 		}
 	}
 	if err != nil {
 		if !errors.Is(err, store.ErrInUse) {
-			_ = os.RemoveAll(dir) // it has only the files of an empty store
+			_ = os.RemoveAll(dir) // dir has only the files of an empty store
 		}
 		return err
 	}
@@ -48,7 +48,8 @@ func (b *Broker) CreateStore(dir string) error {
 	applied := k.appliedInMemory
 	k.unlock()
 	if applied != "" {
-		_ = b.SetAppliedSections(applied) // a store that has failed refuses the first queue too
+		// The error can be ignored, because a failed store reports it again when the first queue is created.
+		_ = b.SetAppliedSections(applied)
 	}
 	return nil
 }

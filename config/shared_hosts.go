@@ -7,20 +7,24 @@ import (
 	"qdrouter/address"
 )
 
-// This file finds the other routers to which a shared text gives a queue, topic or subscription.
+// This file finds the routers to which a shared file assigns a queue, topic or subscription.
 
-// A NameHosts has the routers of each queue, topic and subscription of a shared text.
+// A NameHosts lists the routers that host each queue, topic and subscription of a shared file.
 type NameHosts struct {
-	fixed         map[string][]*sharedSection // by name
-	variable      map[string][]*sharedSection // those with ${router}, by their name with idMark in its place
-	subscriptions map[string][]*Entity        // those without ${router}, by topic
-	targets       []string                    // the values of forwardTo, with idMark in place of ${router}
+	// fixed indexes the sections whose names do not use ${router}, by name.
+	fixed map[string][]*sharedSection
+	// variable indexes the sections whose names use ${router}, by name with idMark in place of ${router}.
+	variable map[string][]*sharedSection
+	// subscriptions indexes the subscriptions that do not use ${router}, by topic.
+	subscriptions map[string][]*Entity
+	// targets lists the values of forwardTo, with idMark in place of ${router}.
+	targets []string
 }
 
 // idMark stands for a router's id in a name.
 const idMark = "ROUTER0ID0MARK"
 
-// NameHosts reads the names of t, which may be nil.
+// NameHosts indexes the queues, topics and subscriptions of t. The index is empty if t is nil.
 func (t *SharedText) NameHosts() NameHosts {
 	h := NameHosts{fixed: map[string][]*sharedSection{}, variable: map[string][]*sharedSection{}, subscriptions: map[string][]*Entity{}}
 	if t == nil {
@@ -49,7 +53,7 @@ func (t *SharedText) NameHosts() NameHosts {
 	return h
 }
 
-// Of returns the routers that have a name, as ids and id patterns.
+// Of returns the ids and id patterns of the routers that host a name.
 func (h NameHosts) Of(name string) (routers RouterSet) {
 	name = address.Plain(name)
 	for _, s := range h.fixed[name] {
@@ -64,19 +68,20 @@ func (h NameHosts) Of(name string) (routers RouterSet) {
 	return slices.Compact(routers)
 }
 
-// SubscriptionsOf returns the text's subscriptions to a topic, for any router, except those that use ${router}.
-// Of several sections with one name, it returns the first.
+// SubscriptionsOf returns the shared file's subscriptions to a topic at all routers, except the subscriptions
+// that use ${router}. Of several sections with the same name, it returns the first.
 func (h NameHosts) SubscriptionsOf(topic string) []*Entity {
 	return h.subscriptions[address.Plain(topic)]
 }
 
-// ForwardsTo reports whether a section of the text may forward its messages to a name.
+// ForwardsTo reports whether a section of the shared file may forward its messages to name.
 func (h NameHosts) ForwardsTo(name string) bool {
 	name = address.Plain(name)
 	return slices.ContainsFunc(h.targets, func(form string) bool { return form == name || idIn(name, form) != "" })
 }
 
-// idIn returns the router id that gives name if it replaces each idMark in form, or "".
+// idIn returns the router id that turns form into name when it replaces each idMark. It returns "" if there
+// is no such id.
 func idIn(name, form string) string {
 	start, marks := strings.Index(form, idMark), strings.Count(form, idMark)
 	if marks == 0 {

@@ -51,11 +51,14 @@ func (g *VhostGroup) userItemWarnings(claims bool) (texts []string) {
 	return texts
 }
 
-// A guardedKind is a kind of queue that a wildcard among the sources does not open by itself (QUEUE 3.19, 7.13).
+// A guardedKind is a kind of queue that a group cannot consume merely because a wildcard in its sources
+// matches the queue's name (QUEUE 3.19, 7.13).
 type guardedKind struct {
-	names   []string // those in the configuration
-	lacks   func(sources *address.List, name, user string) bool
-	warning string // the format for a name that an item does not open
+	// names lists the queues of this kind that the configuration mentions.
+	names []string
+	lacks func(sources *address.List, name, user string) bool
+	// warning is the format of the warning about an item that matches a queue but does not grant access to it.
+	warning string
 }
 
 func (c *Config) guardedKinds() []guardedKind {
@@ -84,7 +87,9 @@ func (c *Config) guardedKinds() []guardedKind {
 	return []guardedKind{subscriptions, deadLetters}
 }
 
-// guardedWarnings names the sources that match a guarded queue of the configuration, but do not open it. A tenant's sources lack the name of its vhost.
+// guardedWarnings returns a warning for each item of the group's sources that matches a guarded queue of the
+// configuration, but does not grant access to it. A tenant's sources omit the vhost's name, so each queue is
+// also checked without that prefix.
 func (g *VhostGroup) guardedWarnings(vhost string, kinds []guardedKind) (texts []string) {
 	for _, attr := range []string{"sources", "sourcePattern"} {
 		all := listOf(attr, g.List(attr)...)

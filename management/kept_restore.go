@@ -15,9 +15,10 @@ import (
 	"qdrouter/management/keptfile"
 )
 
-// This file repeats the kept changes at a start (MG 4.16), with the operations of requests.
+// This file restores the kept changes when the router starts (MG 4.16). It repeats each change with the
+// operation that a request would use.
 
-// readChanges reads the changes on disk.
+// readChanges reads the kept changes from disk, and applies the kept settings of the file's brokers.
 func (a *Agent) readChanges() error {
 	dir, err := a.changesDir(false)
 	if err != nil || dir == "" {
@@ -42,7 +43,8 @@ func (a *Agent) restoreBrokerSettings() error {
 			continue
 		}
 		given, err := c.Given()
-		if _, has := given.Get("dataDir"); !has && e.config.Has("dataDir") { // the file's durable queues need it
+		// The broker keeps the section's dataDir, because the file's durable queues need it.
+		if _, has := given.Get("dataDir"); !has && e.config.Has("dataDir") {
 			given = append(given, amqp.MapEntry{Key: "dataDir", Value: e.config.Str("dataDir")})
 		}
 		var settings *config.Entity
@@ -73,8 +75,9 @@ func (a *Agent) RestoreChanges() error {
 	}
 	err := a.repeatChanges(func(k *entityKind) bool { return !k.hasObjects() })
 	a.updateLists()
-	a.kept.hasStore = a.kept.hasStore || a.hasStore() // so that keepChanges need not look at every entity
-	_ = a.keepChanges()                               // each failure is listed
+	// Setting hasStore here saves keepChanges from checking every entity.
+	a.kept.hasStore = a.kept.hasStore || a.hasStore()
+	_ = a.keepChanges() // keepChanges lists each failure as a problem
 	return err
 }
 
@@ -89,9 +92,10 @@ func (a *Agent) restoreBroker(name string) error {
 	return err
 }
 
-// repeatChanges repeats the kept changes to some types of entity: first the deletions, and then the
-// others, each after those that it may refer to. A change is dropped if its entity's section has been
-// added, edited or removed since. One that fails stays on disk, and is listed as a problem.
+// repeatChanges repeats the kept changes to the entity types that ofKind selects. Deletions come first. The
+// other changes follow in schema order, so that an entity exists before others refer to it. A change is
+// dropped if its entity's section has been added, edited or removed since the request. A change that fails
+// stays on disk, and is listed as a problem.
 func (a *Agent) repeatChanges(ofKind func(*entityKind) bool) error {
 	onDisk := a.kept.onDisk
 	ids := slices.DeleteFunc(slices.Collect(maps.Keys(onDisk)), func(id sectionID) bool { return !ofKind(id.kind) })
@@ -113,7 +117,8 @@ func (a *Agent) repeatChanges(ofKind func(*entityKind) bool) error {
 		}
 		if err := a.repeatChange(id, c); err != nil {
 			err = fmt.Errorf("%s. Correct the cause and restart the router, or delete the file %s", oneLine(err), a.kept.dir.PathOf(c))
-			if id.kind.Name == "broker" && c.Attributes != nil { // its queues' names must not become plain addresses
+			// A broker that cannot be restored fails the start, or its queues' names would become plain addresses.
+			if id.kind.Name == "broker" && c.Attributes != nil {
 				return fmt.Errorf("cannot restore the %s: %w", id.key, err)
 			}
 			a.kept.failed[id] = true
@@ -138,7 +143,8 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 	} else if k.isOfBroker() {
 		owner, name := a.splitIdentity(identity)
 		var q broker.QueueInfo
-		if q, exists = a.nodeOf(k.Name, owner, name); q.Definition.Durable { // it has taken the name since, and the store has its settings
+		// If a durable entity has taken the name since the change, the broker's store already has its settings.
+		if q, exists = a.nodeOf(k.Name, owner, name); q.Definition.Durable {
 			return nil
 		}
 	}
@@ -147,10 +153,10 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 		return err
 	}
 	if exists && k.Name == "broker" {
-		if given == nil { // the request has had the operator's consent
+		if given == nil { // the operator consented to the deletion in the original request
 			return a.removeEntity(a.entity(identity))
 		}
-		return nil // restoreBrokerSettings has applied it
+		return nil // restoreBrokerSettings has applied the change
 	}
 	if exists && given != nil && k.Allows(opUpdate) && a.runOwn(k, opUpdate, identity, withResets(given, a.writtenSection(id))) == nil {
 		return nil
@@ -184,7 +190,8 @@ func (a *Agent) repeatChange(id sectionID, c *keptfile.Change) error {
 	return a.declareQueue(e, by)
 }
 
-// withResets adds a null, which restores the default in an UPDATE, for each attribute that only the section has.
+// withResets returns given with a null for each attribute that the section sets and given lacks. In an
+// UPDATE, a null restores the attribute's default.
 func withResets(given amqp.Map, section *config.Entity) amqp.Map {
 	all := slices.Clone(given)
 	if section != nil {
@@ -197,7 +204,8 @@ func withResets(given amqp.Map, section *config.Entity) amqp.Map {
 	return all
 }
 
-// runOwn runs an operation as an operator's request would, without its audit. A CREATE needs no identity.
+// runOwn runs a management operation with an operator's permissions, and does not audit it. A CREATE ignores
+// identity.
 func (a *Agent) runOwn(k *entityKind, op, identity string, body amqp.Map) error {
 	req := &Request{Properties: amqp.Map{{Key: "operation", Value: op}, {Key: "type", Value: k.LongName}}, Body: body,
 		requester: &access.Requester{Permissions: access.All}, force: true}
@@ -237,13 +245,14 @@ func (a *Agent) repeatsObject(k *entityKind, req *Request) any {
 	return reply
 }
 
-// repeatsStored returns the restored entity of the agent's store that a CREATE of c repeats, or nil.
+// repeatsStored returns the restored entity in the agent's store that is identical to c, the entity of a
+// CREATE. It returns nil if there is none.
 func (a *Agent) repeatsStored(k *entityKind, c *config.Entity) *entity {
 	if len(a.kept.restored) == 0 || k.Name == "dummy" {
 		return nil
 	}
 	if c.HasBroker() {
-		_, _ = config.AssignBroker(c, a.brokers()) // the CREATE reports an error
+		_, _ = config.AssignBroker(c, a.brokers()) // the CREATE itself reports this error
 	}
 	id := sectionID{k, sectionKey(c)}
 	e := a.entity(id.key)
@@ -254,8 +263,8 @@ func (a *Agent) repeatsStored(k *entityKind, c *config.Entity) *entity {
 	return e
 }
 
-// repeatsNode returns the identity of the restored entity of a broker that a CREATE repeats, or "". One
-// in a store counts as restored until a request creates or updates it.
+// repeatsNode returns the identity of the restored broker entity that a CREATE repeats, or "". An entity in a
+// broker's store counts as restored until a request creates or updates it.
 func (a *Agent) repeatsNode(k *entityKind, req *Request) string {
 	e, err := a.requestedEntity(k, req)
 	if err != nil {

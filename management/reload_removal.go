@@ -12,26 +12,31 @@ import (
 	"qdrouter/management/internal/sections"
 )
 
-// A queue, topic or subscription that has left the file stays in service while it has messages or
-// consumers, or has not reached the router to which the shared file now gives it (MG 9.3).
+// A queue, topic or subscription that is removed from the file stays in service while it has messages or
+// consumers. It also stays until it exists at the router to which the shared file now assigns it (MG 9.3).
 
-// A removal is a section that has left the file. The subscriptions that have left it with their
+// A removal is a section that was removed from the file. Subscriptions that were removed together with their
 // topic are part of the topic's removal.
 type removal struct {
 	change
 	subscriptions []change
-	awaited       map[string]config.RouterSet // by name, the other routers to which the shared file gives it
-	names         config.NameHosts            // those of the broker's shared text
-	leaving       map[string]bool             // the keys of all removed sections
-	problem       string                      // the text with which it is listed while it waits
-	isReplaced    bool                        // the file gives the name to another broker of this router, or to an external one
+	// awaited maps each removed name to the other routers to which the shared file now assigns it.
+	awaited map[string]config.RouterSet
+	// names indexes the broker's shared file.
+	names config.NameHosts
+	// leaving has the keys of all queues, topics and subscriptions that the reload removes.
+	leaving map[string]bool
+	// problem is the text of the problem that is listed while the removal waits.
+	problem string
+	// isReplaced is true if the file assigns the name to another broker of this router, or to an external broker.
+	isReplaced bool
 }
 
 // parts returns the changes of a removal, with the topic last.
 func (rm *removal) parts() []change { return append(slices.Clone(rm.subscriptions), rm.change) }
 
-// groupRemovals returns the removals of changes by their sections. The subscriptions of a removed
-// topic have none of their own.
+// groupRemovals returns the removals among changes, indexed by the removed section. The subscriptions of a
+// removed topic are part of the topic's removal, and have no entries of their own.
 func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config.Entity]*removal {
 	removals, topics := map[*config.Entity]*removal{}, map[[2]string]*removal{}
 	for _, c := range changes {
@@ -50,7 +55,8 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 	for _, e := range sections.Listed(file) {
 		brokerOf[e.Str("name")] = e.Str("broker")
 	}
-	linkedTo := map[string]string{} // by address, the container to which an autoLink sends its messages
+	// linkedTo maps an address to the container to which an autoLink sends its messages.
+	linkedTo := map[string]string{}
 	for _, e := range file.Of("router.config.autoLink") {
 		if e.Str("direction") == "out" && !e.Bool("fallback") {
 			linkedTo[address.Plain(e.Str("address"))] = e.Str("containerId")
@@ -90,7 +96,8 @@ func (a *Agent) storedAs(e *config.Entity) *queueRow {
 	return nil
 }
 
-// otherHosts returns the routers whose brokers, other than the given one of this router, list a name and are online.
+// otherHosts returns the routers that have an online broker which lists name. It ignores the given broker of
+// this router.
 func (a *Agent) otherHosts(broker, name string) (routers []string) {
 	for _, at := range a.core.LocateName(address.Plain(name)) {
 		if at.Listed && at.Online && !a.isHostOf(broker, at.Host) {
@@ -100,13 +107,18 @@ func (a *Agent) otherHosts(broker, name string) (routers []string) {
 	return routers
 }
 
-// A verdict says what can be done now about a removal. Without keptFor and drains, it can be completed.
+// A verdict says what can be done now about a removal. The removal can be completed if keptFor is nil and
+// drains is false.
 type verdict struct {
-	queue      *queueRow // nil = the broker has nothing to remove
+	// queue is the entity to remove, or nil if the broker does not have it.
+	queue      *queueRow
 	retirement broker.Retirement
-	keptFor    error // what still depends on the name
-	isMoving   bool  // the name is kept for another router
-	drains     bool  // another broker takes the new messages, so the queue only has to deliver its own
+	// keptFor says what still depends on the name, if the name must be kept.
+	keptFor error
+	// isMoving is true if the name is kept until another router hosts it.
+	isMoving bool
+	// drains is true if another broker takes the new messages, so that the queue only has to deliver its backlog.
+	drains bool
 }
 
 // judge decides a removal, for a reload and for its dry run. A reload passes the zero forecast.
@@ -140,7 +152,8 @@ func (a *Agent) judge(rm *removal, ahead forecast) (v verdict) {
 	case rm.kind.Name != "queue":
 	case hasMessages && hasSuccessor:
 		v.keptFor, v.drains = nil, true
-	case v.keptFor == nil && !hasSuccessor && v.queue.Definition.Forward.To == "" && a.countConsumers(v.queue) > 0: // at routers of Qpid Dispatch, which the broker does not see
+	case v.keptFor == nil && !hasSuccessor && v.queue.Definition.Forward.To == "" && a.countConsumers(v.queue) > 0:
+		// These consumers are attached to Qpid Dispatch routers, where the broker does not see them.
 		v.keptFor = fmt.Errorf("the queue %q has consumers", name)
 	}
 	return v
@@ -167,7 +180,7 @@ func (a *Agent) checkFeed(rm *removal, ahead forecast) error {
 	return fmt.Errorf("a forwardTo feeds the topic %q, which would have no durable subscription", topic)
 }
 
-// describeKept says why a removal waits.
+// describeKept says why a removal waits, and which command deletes the entity at once.
 func (a *Agent) describeKept(rm *removal, v verdict) string {
 	kept := "the " + rm.kind.Name + " is kept"
 	if len(rm.subscriptions) > 0 {
@@ -184,7 +197,7 @@ func (a *Agent) describeKept(rm *removal, v verdict) string {
 	return fmt.Sprintf("%s: %s, so %s until that changes. %s, run %s", rm.key, cause, kept, remedy, command)
 }
 
-// listKept lists a removal that waits, or updates its text.
+// listKept lists a waiting removal as a problem, or updates the problem's text.
 func (a *Agent) listKept(rm *removal, v verdict) {
 	if text := a.describeKept(rm, v); text != rm.problem {
 		rm.problem = text
@@ -192,7 +205,7 @@ func (a *Agent) listKept(rm *removal, v verdict) {
 	}
 }
 
-// awaitRemoval has retryWaiting complete a removal.
+// awaitRemoval registers a removal that must wait, so that retryWaiting completes it later.
 func (a *Agent) awaitRemoval(rm *removal, v verdict) {
 	a.applyMovingSubscriptions(rm)
 	a.keepSubscriptions(rm)
@@ -201,9 +214,9 @@ func (a *Agent) awaitRemoval(rm *removal, v verdict) {
 	a.watchWaiting()
 }
 
-// reportRemoval adds a verdict to the result of a reload or dry run. A queue that is kept ends with
-// its backlog and its consumers, and a move ends when the other router has the text. Anything else
-// that is kept usually needs the operator, so it counts as a failure.
+// reportRemoval adds a verdict to the result of a reload or dry run. A kept queue is pending, because it is
+// deleted once it has no backlog and no consumers. A move is pending too, because it completes when the other
+// router has the shared file. Any other kept entity usually needs the operator, so it counts as a failure.
 func (a *Agent) reportRemoval(r *Reload, rm *removal, v verdict) {
 	switch {
 	case v.queue == nil:
@@ -232,7 +245,8 @@ func (a *Agent) remove(r *Reload, rm *removal) (removed bool) {
 			a.followBroker(owner, c.before.Str("name"))
 		}
 		_, isLoss := errors.AsType[*broker.LossError](err)
-		if _, isInUse := errors.AsType[*broker.InUseError](err); isLoss || isInUse { // since the verdict
+		if _, isInUse := errors.AsType[*broker.InUseError](err); isLoss || isInUse {
+			// The entity has gained messages or users since the verdict.
 			v.keptFor, err = err, nil
 		}
 	}
@@ -257,7 +271,8 @@ func (a *Agent) failRemoval(r *Reload, rm *removal, err error) {
 	a.reportFailure(r, rm.change, err)
 }
 
-// keepSubscriptions has the next reload remove the subscriptions of a topic that is kept.
+// keepSubscriptions marks the subscriptions of a kept topic, so that the next reload tries to remove them
+// again.
 func (a *Agent) keepSubscriptions(rm *removal) {
 	for _, c := range rm.subscriptions {
 		a.retryLater(c)

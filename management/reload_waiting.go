@@ -14,29 +14,32 @@ import (
 	"qdrouter/management/internal/sections"
 )
 
-// A file cannot consent to the loss of messages. Its changes that would cause one wait, as does a
-// subscription that its topic's primary lacks. This file completes them when their cause ends (MG 9.3).
+// A configuration file cannot consent to the loss of messages, so a change that would drop messages waits. A
+// subscription also waits while its topic's primary broker lacks it. The code here completes each waiting
+// change once its cause has ended (MG 9.3).
 
-// waitingChanges are the changes of the running configuration that wait, by the keys of their
-// sections. A reload starts them again.
+// waitingChanges are the changes of the running configuration that cannot be applied yet, indexed by the keys
+// of their sections. Each reload evaluates them again.
 type waitingChanges struct {
-	removals      map[string]*removal
-	settings      map[string]withheldSection
-	subscriptions map[string]*config.Entity // those that their topic's primary lacks
-	watched       bool                      // the goroutine of watchWaiting runs
+	removals map[string]*removal
+	settings map[string]withheldSection
+	// subscriptions has the subscriptions that their topic's primary broker lacks.
+	subscriptions map[string]*config.Entity
+	// watched is true while the goroutine of watchWaiting runs.
+	watched bool
 }
 
-// A withheldSection has a setting that would drop messages.
+// A withheldSection is a section with a setting that is not applied, because the setting would drop messages.
 type withheldSection struct {
 	section *config.Entity
-	stored  *queue.Definition // what was applied in its place
+	stored  *queue.Definition // stored is the definition that was applied in place of the section.
 }
 
 // retryInterval is the shortest time between two attempts to complete the waiting changes.
 const retryInterval = time.Second
 
-// applyWithoutLoss calls apply with a section. If the broker refuses settings that would drop
-// messages of q, it applies the others, and notApplied describes the refusal.
+// applyWithoutLoss calls apply with the section e. If the broker refuses settings that would drop messages of
+// q, applyWithoutLoss applies the remaining settings, and notApplied describes the refusal.
 func (a *Agent) applyWithoutLoss(e *config.Entity, q *queueRow, apply func(*config.Entity) error) (notApplied string, err error) {
 	var withheld []string
 	for safe := e; ; {
@@ -68,7 +71,8 @@ func (a *Agent) describeWithheld(e *config.Entity, loss error, attributes []stri
 		e.Type.Name, sectionKey(e), placeOf(e), oneLine(loss), command.Words("ifEmpty=no"))
 }
 
-// awaitLossless has retryWaiting apply a section that applyWithoutLoss has applied in part.
+// awaitLossless registers a section that applyWithoutLoss has applied in part, so that retryWaiting applies
+// the rest later.
 func (a *Agent) awaitLossless(e *config.Entity) {
 	if q := a.storedAs(e); q != nil {
 		a.entities.waiting.settings[sectionKey(e)] = withheldSection{e, &q.Definition}
@@ -76,16 +80,18 @@ func (a *Agent) awaitLossless(e *config.Entity) {
 	}
 }
 
-// awaitPrimary has retryWaiting create a subscription that its topic's primary lacks, and returns
-// the reason. At this broker alone it would get no messages, or block the publishers (QUEUE 7.13).
+// awaitPrimary registers a subscription that its topic's primary broker lacks, so that retryWaiting creates
+// it later. It returns the reason for the wait. A subscription that existed only at this broker would get no
+// messages, or would block the publishers (QUEUE 7.13).
 func (a *Agent) awaitPrimary(e *config.Entity, primary queuelink.Host) error {
 	a.entities.waiting.subscriptions[sectionKey(e)] = e
 	a.watchWaiting()
 	return fmt.Errorf("the publishes of the topic '%s' go to %v, so the subscription is created when that broker has it too, or no longer has the topic", e.Str("topic"), primary)
 }
 
-// watchWaiting starts a goroutine that calls retryWaiting until no change waits, unless one runs.
-// It polls, because a change may wait for messages, for consumers and for another router.
+// watchWaiting starts a goroutine that calls retryWaiting until no change waits, unless that goroutine is
+// already running. The goroutine polls, because a change may wait for messages, for consumers or for another
+// router.
 func (a *Agent) watchWaiting() {
 	w := &a.entities.waiting
 	if w.watched {
@@ -113,7 +119,7 @@ func (a *Agent) watchWaiting() {
 	})
 }
 
-// retryWaiting completes the waiting changes on which nothing depends any more.
+// retryWaiting completes the waiting changes that are no longer blocked.
 func (a *Agent) retryWaiting() {
 	w, plans := &a.entities.waiting, a.newReloadPlans(a.currentConfig)
 	var r Reload
@@ -157,9 +163,9 @@ func (a *Agent) retryWaiting() {
 	}
 }
 
-// retrySetting applies a withheld section if that drops no messages any more, and reports whether
-// the section is in force. A request that has changed the queue since is the operator's later
-// decision, so it ends the retries.
+// retrySetting applies a withheld section if that no longer drops messages, and reports whether the section
+// is in force. If a request has changed the queue in the meantime, the retries end, because the request is
+// the operator's later decision.
 func (a *Agent) retrySetting(s withheldSection) (applied bool) {
 	e, key := s.section, sectionKey(s.section)
 	q := a.storedAs(e)

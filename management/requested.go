@@ -14,11 +14,12 @@ import (
 
 // This file records which entities requests have defined, for the export and the kept changes.
 
-// requestRecord has what only requests know about the entities that they have defined.
+// A requestRecord holds the facts about entities that are known only from the requests that defined them.
 type requestRecord struct {
 	objects map[objectID]requestedObject
 	byKey   map[sectionID]objectID
-	nodes   map[sectionID]payer // the brokers' entities that a request has created or updated
+	// nodes maps each broker entity that a request has created or updated to the tenant and user charged for it.
+	nodes map[sectionID]payer
 }
 
 // A requestedObject is a core object as its request has described it. It is much smaller than a
@@ -40,8 +41,8 @@ func (r *requestRecord) forgetObject(id objectID) {
 	}
 }
 
-// objectOfRequest returns the core object that a CREATE describes. As the CREATE itself, it ignores
-// unknown and empty attributes (MG 4.3).
+// objectOfRequest returns the core object that a CREATE describes. Like the CREATE itself, it ignores unknown
+// and empty attributes (MG 4.3).
 func objectOfRequest(k *entityKind, req *Request, name string) *config.Entity {
 	attrs := map[string]any{}
 	body, _ := req.bodyMap(false)
@@ -49,7 +50,7 @@ func objectOfRequest(k *entityKind, req *Request, name string) *config.Entity {
 		value := body[attribute.Name]
 		if attribute.Name == "name" {
 			value = name
-		} else if attribute.Name == "enableFallback" && body["fallback"] != nil { // the core's name for it
+		} else if attribute.Name == "enableFallback" && body["fallback"] != nil { // the core calls this attribute fallback
 			value = body["fallback"]
 		} else if value == nil && attribute.DeprecationName != "" {
 			value = body[attribute.DeprecationName]
@@ -58,7 +59,7 @@ func objectOfRequest(k *entityKind, req *Request, name string) *config.Entity {
 			attrs[attribute.Name] = value
 		}
 	}
-	e, _, _ := config.Normalize(k.EntityType, attrs) // it has the values that the CREATE has used
+	e, _, _ := config.Normalize(k.EntityType, attrs) // e has the values that the CREATE has used
 	return e
 }
 
@@ -78,7 +79,7 @@ func (a *Agent) recordObject(k *entityKind, req *Request, made amqp.Map) {
 	a.kept.touch(id)
 }
 
-// touchObject notes that a request is deleting a core object. An exchange takes its bindings with it.
+// touchObject notes that a request is deleting a core object. Deleting an exchange also deletes its bindings.
 func (a *Agent) touchObject(k *entityKind, identity string) {
 	if key, ok := a.fromFile.key[objectID{k, identity}]; ok {
 		a.kept.touch(sectionID{k, key})
@@ -93,7 +94,8 @@ func (a *Agent) touchObject(k *entityKind, identity string) {
 	}
 }
 
-// touchStored notes that a request has changed an entity of the agent's store, which others may depend on.
+// touchStored notes that a request has changed an entity in the agent's store. It also marks the entities
+// whose kept changes may depend on that entity.
 func (a *Agent) touchStored(e *entity) {
 	a.kept.touch(sectionID{e.kind, e.identity})
 	if e.kind.Name == "broker" {
@@ -106,7 +108,8 @@ func (a *Agent) touchStored(e *entity) {
 	}
 }
 
-// recordRequests wraps the operations of a type that the brokers hold, so that they record the request.
+// recordRequests wraps the CREATE, UPDATE and DELETE operations of a type that brokers store, so that each
+// operation records its request.
 func recordRequests(ops map[string]coreOp) {
 	for op, run := range maps.Clone(ops) {
 		switch op {
@@ -132,23 +135,25 @@ func recordRequests(ops map[string]coreOp) {
 	}
 }
 
-// recordNode notes that a request has created or updated the entity of a broker that reply describes.
+// recordNode notes that a request has created or updated the broker entity that reply describes.
 func (a *Agent) recordNode(k *entityKind, req *Request, reply amqp.Map) {
 	identity, _ := reply.Get("identity")
 	id := sectionID{k, scalarText(identity)}
-	if tenantSpace(req) == "" || strings.EqualFold(req.text("operation"), opCreate) { // an operator's update ends the tenant's charge
+	// After an update by an operator, the entity no longer counts against a tenant's quota.
+	if tenantSpace(req) == "" || strings.EqualFold(req.text("operation"), opCreate) {
 		a.requested.nodes[id] = payerOf(req)
 	} else if _, known := a.requested.nodes[id]; !known {
 		a.requested.nodes[id] = payer{}
 	}
 	a.kept.touch(id)
-	if k.Name == "replicationBridge" { // its connector lasts now
+	// The connector that a bridge uses must now be kept through a restart too.
+	if k.Name == "replicationBridge" {
 		a.touchUnsaved()
 	}
 }
 
-// touchSelected notes that a request is deleting an entity of a broker. A topic takes its subscriptions with
-// it, and a subscription can be selected as a queue.
+// touchSelected notes that a request is deleting a broker's entity. Deleting a topic also deletes its
+// subscriptions, and a request can select a subscription as a queue, so subscriptions are marked too.
 func (a *Agent) touchSelected(k *entityKind, req *Request) {
 	key, err := selectorKey(req)
 	if k.Name == "replicationBridge" {

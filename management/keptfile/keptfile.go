@@ -23,21 +23,22 @@ const (
 	maxSize = 64 << 20
 )
 
-// A Change is how one entity differs from the configuration file.
+// A Change records how one entity differs from the configuration file.
 type Change struct {
-	Version uint64 // of the format
-	Number  uint64 // orders the changes by the creation of their entities
+	Version uint64 // Version is the version of the file format.
+	Number  uint64 // Number orders the changes by when their entities were created.
 
 	Type, Key string
-	Section   string `json:",omitzero"` // the digest of the section that the change overrides, or "" if there is none
+	// Section is the digest of the section that the change overrides, or "" if there is none.
+	Section string `json:",omitzero"`
 	// Attributes is the AMQP map that defines the entity, or nil if the entity is deleted.
 	Attributes []byte `json:",omitzero"`
 
-	Tenant string `json:",omitzero"` // whose quota a queue counts against
-	User   string `json:",omitzero"` // whose rate limits apply to its forwarding
+	Tenant string `json:",omitzero"` // Tenant is the tenant whose quota a queue counts against.
+	User   string `json:",omitzero"` // User is the user whose rate limits apply to a queue's forwarding.
 }
 
-// SameAs reports whether two changes to one entity say the same. Either may be nil.
+// SameAs reports whether two changes to the same entity have equal content. Either change may be nil.
 func (c *Change) SameAs(o *Change) bool {
 	if c == nil || o == nil {
 		return c == o
@@ -58,17 +59,17 @@ func (c *Change) Given() (amqp.Map, error) {
 	return append(amqp.Map{}, given...), nil
 }
 
-// A Dir is the path of an existing directory with changes.
+// A Dir is the path of an existing directory that stores changes.
 type Dir string
 
-// PathOf returns the file for the changes to the entity of c.
+// PathOf returns the path of the file that stores the change to the entity of c.
 func (d Dir) PathOf(c *Change) string {
 	sum := sha256.Sum256([]byte(c.Key))
 	return filepath.Join(string(d), fmt.Sprintf("%s-%x%s", c.Type, sum[:16], suffix))
 }
 
-// Write replaces the change to an entity, and returns when that would survive a power failure. Only the
-// router's account can read the file, because it may have a password.
+// Write stores c in place of any earlier change to its entity, and returns once the file is synced to disk.
+// Only the router's account can read the file, because a change may contain a password.
 func (d Dir) Write(c *Change) error {
 	c.Version = format.Changes
 	text, err := format.MarshalJSON(c, format.First) // the version is a field, so that every file states it
@@ -86,7 +87,7 @@ func (d Dir) Remove(c *Change) error {
 	return diskio.SyncDir(string(d))
 }
 
-// MoveTo writes all changes of the directory to another one, and then removes it.
+// MoveTo writes the changes in all to the directory other, and then removes the directory d.
 func (d Dir) MoveTo(other Dir, all []*Change) error {
 	for _, c := range all {
 		if err := other.Write(c); err != nil {
@@ -96,7 +97,8 @@ func (d Dir) MoveTo(other Dir, all []*Change) error {
 	return os.RemoveAll(string(d))
 }
 
-// Read returns all changes, in no order. It fails if one is damaged, or of a later release.
+// Read returns all changes, in no particular order. It fails if a change is damaged or was written in the
+// format of a later release.
 func (d Dir) Read(isType func(string) bool) (all []*Change, err error) {
 	entries, err := os.ReadDir(string(d))
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 type Host interface {
 	// Define returns what a section asks its broker to store.
 	Define(section *config.Entity) (*queue.Definition, error)
-	// DefineWith is Define for a broker with other defaults.
+	// DefineWith returns what a section would ask its broker to store if the broker had the given defaults.
 	DefineWith(section *config.Entity, defaults Defaults) (*queue.Definition, error)
 	// Value returns a definition's value of an attribute of its section type.
 	Value(d *queue.Definition, attribute string) any
@@ -32,11 +32,11 @@ type Host interface {
 // A Queue is a stored queue, topic, subscription, source or bridge.
 type Queue struct {
 	Definition *queue.Definition
-	Count      int64 // of its messages
+	Count      int64 // Count is the number of messages in the queue.
 	Links      int
 }
 
-// ByName indexes a broker's queues.
+// ByName indexes a broker's queues by name.
 func ByName(queues []Queue) map[string]*Queue {
 	stored := make(map[string]*Queue, len(queues))
 	for i := range queues {
