@@ -1,10 +1,13 @@
 package delivery
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -98,6 +101,39 @@ func TestOnlyDurableQueuesWaitForASync(t *testing.T) {
 			}
 			if header := consumer.Fetch("a").Message.Header; header != nil && header.Durable {
 				t.Error("the consumer sees the durable flag, which the sender has not set")
+			}
+		})
+	}
+}
+
+// QUEUE 9.8: a large move takes several commits, and each message is in exactly one queue after any of them.
+func TestCrashDuringOrAfterAMoveLosesNothing(t *testing.T) {
+	t.Parallel()
+	const count = 28
+	for _, least := range []int64{1, count / 2, count} {
+		Simulated(t, fmt.Sprint("after ", least, " messages"), func(t *Simulation) {
+			t.DiskLatency = 100 * time.Millisecond
+			r := startWithUnflaggedBacklog(t)
+			want := []string{"a", "b"}
+			out := r.Connect(t).Sender(Named, "q")
+			for i := len(want); i < count; i++ {
+				want = append(want, fmt.Sprint(i, LargeBody(1<<20)))
+				out.Put([]*amqp.Message{Text(want[i]), Durable(want[i])}[i%2])
+			}
+			b := r.Process.(*SimProcess).Broker("broker")
+			if least == count {
+				r.Agent(t).Must("MOVE", "queue", "q", Attributes{"to": "other"})
+			} else {
+				go b.MoveSelected("", "q", "other", broker.Selection{}, 0) // The crash makes it fail.
+			}
+			for q, _ := b.Queue("other"); q.Count < least; q, _ = b.Queue("other") {
+				time.Sleep(time.Millisecond)
+			}
+			crashAfter(0, r)
+			s := r.Connect(t)
+			moved, left := Bodies(s.Receiver("other").Drain(100)), Bodies(s.Receiver("q").Drain(100))
+			if !slices.Equal(slices.Concat(moved, left), want) || (len(left) == 0) != (least == count) {
+				t.Errorf("%d messages are moved and %d are left, want each of %d once and in order", len(moved), len(left), count)
 			}
 		})
 	}
