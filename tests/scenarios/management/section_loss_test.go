@@ -320,6 +320,48 @@ func TestSectionThatReturnsWithOtherLimitsDropsNoMessages(t *testing.T) {
 	}
 }
 
+func TestEditOfASectionThatHasReturnedAppliesOnceTheMessagesAreGone(t *testing.T) {
+	t.Parallel()
+	before, other := lossySections(100, 0, ""), QueueSection("other")
+	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+		r.fill()
+		r.edit(before, other)
+		r.edit(other, before)
+		r.edit(before, lossySections(2, 60, ""))
+		r.expectNoLoss()
+		r.host.Agent(t).Await("queue", "ring", Attributes{"maxCount": 2})
+		r.host.Agent(t).Await("topic", "news", Attributes{"subscriptionExpirySeconds": 60})
+	})
+}
+
+func TestEditThatHasFailedStillWaitsForTheMessagesThatItWouldDrop(t *testing.T) {
+	t.Parallel()
+	before := lossySections(10, 0, "")
+	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+		r.fill()
+		r.edit(before, lossySections(2, 60, "events.dead"))
+		r.host.AwaitLog("could not be created")
+		r.freeCapacity(t)
+		r.retry()
+		r.host.Agent(t).Await("queue", "ring", Attributes{"deadLetterAddress": "events.dead", "maxCount": 10})
+		r.host.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": "events.dead", "subscriptionExpirySeconds": 0})
+		r.expectNoLoss()
+		r.host.Agent(t).Await("queue", "ring", Attributes{"maxCount": 2})
+	})
+}
+
+func TestSectionOfAnotherTypeDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	forEachWayToApply(t, QueueSection("news"), func(t *Simulation, r *sectionRig) {
+		r.host.Agent(t).Must("DELETE", "queue", "news", nil)
+		r.host.Agent(t).MustCreate("queue", "ring", nil)
+		r.host.Agent(t).MustCreate("topic", "news", nil)
+		r.fill()
+		r.edit(QueueSection("news"), lossySections(2, 60, ""))
+		r.expectNoLoss()
+	})
+}
+
 func TestEditIsAppliedAfterAReloadHasReopenedItsBroker(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {

@@ -23,6 +23,96 @@ func reloadEach(before, after string, members ...*Router) {
 	}
 }
 
+// Each row leaves the members with different files, and ends with a leader whose file has the low limits.
+func TestLeadersWithDifferentFilesDropNoStoredMessages(t *testing.T) {
+	t.Parallel()
+	none, low, old, high := QueueSection("other"), lossySections(2, 60, ""), lossySections(50, 1800, ""), lossySections(100, 3600, "")
+	type members struct {
+		*Cluster
+		*sectionRig
+		first, late, third *Router
+	}
+	restartAndLead := func(m members) {
+		m.late.Process.Terminate(m.T)
+		Start(m.late)
+		m.MakeLeader(m.late)
+	}
+	for _, row := range []struct {
+		name, file string
+		run        func(*Simulation, members)
+	}{
+		{"an edit follows a leader without the section", high, func(_ *Simulation, m members) {
+			m.fill()
+			reloadEach(high, none, m.third, m.first)
+			m.MakeLeader(m.late)
+			m.MakeLeader(m.first)
+			reloadEach(high, low, m.late)
+			m.MakeLeader(m.late)
+		}},
+		{"a late reload follows a leader without the section", none, func(t *Simulation, m members) {
+			reloadEach(none, high, m.late, m.first)
+			reloadEach(high, low, m.first)
+			m.raiseLimits(t)
+			m.fill()
+			m.MakeLeader(m.third)
+			restartAndLead(m)
+			reloadEach(high, low, m.late)
+		}},
+		{"a late reload returns to former limits", low, func(t *Simulation, m members) {
+			reloadEach(low, old, m.third, m.late, m.first)
+			reloadEach(old, low, m.third)
+			m.MakeLeader(m.third)
+			m.host = m.third
+			m.raiseLimits(t)
+			m.fill()
+			m.MakeLeader(m.late)
+			reloadEach(old, low, m.late)
+		}},
+		{"a member has the first section of a queue that a request created", none, func(t *Simulation, m members) {
+			m.first.Agent(t).MustCreate("queue", "ring", nil)
+			m.first.Agent(t).MustCreate("topic", "news", nil)
+			m.fill()
+			reloadEach(none, low, m.late, m.third)
+			m.MakeLeader(m.third)
+			reloadEach(low, high, m.third)
+			restartAndLead(m)
+		}},
+		{"a member has an edit that a later one replaced", old, func(_ *Simulation, m members) {
+			m.fill()
+			reloadEach(old, low, m.late)
+			reloadEach(old, high, m.first)
+			m.MakeLeader(m.late)
+			m.MakeLeader(m.first)
+			restartAndLead(m)
+		}},
+	} {
+		Simulated(t, row.name, func(t *Simulation) {
+			c, access := StartClusterAndAccess(t, row.file)
+			first := c.AwaitLeader()
+			m := members{c, &sectionRig{host: first, access: access}, first, c.Followers(first)[0], c.Followers(first)[1]}
+			row.run(t, m)
+			m.expectNoLoss()
+		})
+	}
+}
+
+func TestMemberDoesNotApplyAFileThatItReadBeforeTheLastEdit(t *testing.T) {
+	t.Parallel()
+	old, low, high := lossySections(50, 1800, ""), lossySections(2, 60, ""), lossySections(100, 3600, "")
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c, access := StartClusterAndAccess(t, old)
+		first := c.AwaitLeader()
+		late := c.Follower(first)
+		reloadEach(old, low, late)
+		reloadEach(old, high, first)
+		c.MakeLeader(late)
+		late.AwaitLog("maxCount is 100 in the store and 2 in the file. The store is kept")
+		rig := &sectionRig{host: late, access: access}
+		rig.fill() // Empty queues do not delay a section, so only the age of the file protects these messages.
+		rig.expectNoLoss()
+	})
+}
+
 func TestNewLeaderAppliesAnEditInAClusterThatStartedWithoutSections(t *testing.T) {
 	t.Parallel()
 	none, high, low := "# no sections\n", lossySections(100, 3600, ""), lossySections(2, 60, "")
