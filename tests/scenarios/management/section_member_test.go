@@ -312,3 +312,30 @@ func TestMemberThatIsElectedDuringItsReloadDropsNoMessages(t *testing.T) {
 		next.ExpectQueued("ring", Numbers(0, 5)...)
 	})
 }
+
+func TestOutdatedFileOfARestartedMemberDropsNoLaterMessages(t *testing.T) {
+	t.Parallel()
+	low, high := lossySections(2, 60, ""), lossySections(100, 3600, "")
+	for _, restarts := range []bool{false, true} {
+		Simulated(t, fmt.Sprint("restarts: ", restarts), func(t *Simulation) {
+			c, access := StartClusterAndAccess(t, low)
+			first := c.AwaitLeader()
+			late, third := c.Followers(first)[0], c.Followers(first)[1]
+			reloadEach(low, high, third, first)
+			rig := &sectionRig{host: first, access: access}
+			rig.fill()
+			if restarts {
+				late.Process.Terminate(t)
+				Start(late)
+			}
+			c.MakeLeader(late)
+			rig.expectNoLoss()
+			time.Sleep(5 * time.Second) // A setting that has waited for these messages is applied by now.
+			c.MakeLeader(first)
+			rig.fill()
+			time.Sleep(afterExpiry)
+			access.ExpectArchived("news", Numbers(0, 5)...)
+			access.ExpectQueued("ring", Numbers(0, 5)...)
+		})
+	}
+}
