@@ -92,7 +92,8 @@ func (all *listExchanges) accept(l *link, a *amqp.Attach) {
 	}
 	// As a multicast address, the inbox accepts messages even when memory is scarce. They cannot
 	// accumulate, because the reader waits until the core has handled each.
-	inbox := &addressEntry{key: address.NewKey(address.Local, string(capLists)), dist: Multicast, priority: -1, pinned: true}
+	inbox := newEntry(address.NewKey(address.Local, string(capLists)), Multicast)
+	inbox.pinned = true
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) { co.callCore(func(*core) { x.receive(q.Message) }) }}}
 	co.storeForwarding(inbox)
 	co.answerAttach(l, a, inbox, nil)

@@ -282,7 +282,7 @@ func (e *edge) markStaleReachability(lost *Conn) {
 	of := make(map[*addressEntry]bool)
 	for a, p := range e.proxies {
 		hasOnlyLocalConsumers := p.receiver.Wanted() && (e.stale.addresses[a] || (p.sender.Present() && !p.reachable))
-		if a.dist != Multicast && hasOnlyLocalConsumers {
+		if a.distribution() != Multicast && hasOnlyLocalConsumers {
 			of[a] = true
 		}
 	}

@@ -76,7 +76,7 @@ func (cr *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 	m := l.m
 	l.sub.addr.ToContainer.Add(1)
 	q := &Request{Connection: cr.opts.ID, From: cr.requester(m), conn: cr.Conn}
-	if l.a.dist == Multicast || l.a.dist == Flood {
+	if l.a.distribution() == Multicast || l.a.distribution() == Flood {
 		q.Message = m.ownedPayload()
 		l.sub.handler(q)
 		if m.d != nil {

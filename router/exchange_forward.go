@@ -147,7 +147,7 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 		}
 		sent = p.addLegs(&direct, a, f)
 	}
-	toRouter := a.dist != Multicast && slices.ContainsFunc(p.legs[first:], func(l leg) bool { return l.out != nil && l.out.conn.opts.Role.OfRouters() })
+	toRouter := a.distribution() != Multicast && slices.ContainsFunc(p.legs[first:], func(l leg) bool { return l.out != nil && l.out.conn.opts.Role.OfRouters() })
 	if p.hasSubject {
 		for _, h := range v.match(p.subject) {
 			forwarded := p.sendToHop(m, h)

@@ -70,7 +70,7 @@ func (cr *connReader) planLegs(m *message, legs []leg) []leg {
 		return append(legs, leg{m: m, out: m.via.out})
 	case a == nil: // unknown address
 		return legs
-	case a.dist == Multicast && cr.r.isDuplicate(m, a):
+	case a.distribution() == Multicast && cr.r.isDuplicate(m, a):
 		return legs // released is the weakest outcome, so it cannot override those of the other copies
 	case f.exchange == nil, m.notes.Exchanges == annotation.Evaluated:
 		legs = cr.r.distribute(m, a, f, legs)
@@ -101,7 +101,7 @@ func (cr *connReader) planLegs(m *message, legs []leg) []leg {
 // single one. A destination may be the link to the next hop towards a router with consumers.
 func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []leg) []leg {
 	switch {
-	case a.dist == Multicast || a.dist == Flood:
+	case a.distribution() == Multicast || a.distribution() == Flood:
 		return r.appendMulticastLegs(m, a, f, legs)
 	case len(f.subs) > 0: // closest: a subscriber in this process is nearest (RT F28)
 		i := int(a.next.Add(1)) % len(f.subs)
@@ -109,7 +109,7 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 	}
 	var out *outLink
 	var track *remoteLoad
-	if a.dist != Closest {
+	if a.distribution() != Closest {
 		out, track = r.chooseBalanced(m, a, f)
 	} else if out = m.nextLocalConsumer(a, f); out == nil {
 		out = r.closestRemote(m, a, f)
@@ -171,7 +171,7 @@ func (cr *connReader) countOffered(m *message, a *addressEntry) {
 		return
 	}
 	fromEdgeRelay := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior
-	fromUplink := fromEdgeRelay && m.notes.To == nil && a.dist != Multicast
+	fromUplink := fromEdgeRelay && m.notes.To == nil && a.distribution() != Multicast
 	if !cr.servesClients() && !fromUplink {
 		return
 	}

@@ -291,7 +291,7 @@ func TestRouterOriginated(t *testing.T) {
 // F26b).
 func TestManyConsumers(t *testing.T) {
 	const n = 4 * maxSearchedLinks
-	r, a := &Router{}, &addressEntry{dist: Balanced, priority: -1}
+	r, a := &Router{}, newEntry("", Balanced)
 	f := &forwarding{}
 	all := make([]*outLink, n)
 	for i := range all {

@@ -81,7 +81,7 @@ func (r *Router) receiveControl(q *Request, a *addressEntry) {
 	r.postCall(func(co *core) {
 		co.currentControl = &in
 		co.stepLinkState(ev)
-		if a.key.Class() == address.Topological && a.dist == Multicast {
+		if a.key.Class() == address.Topological && a.distribution() == Multicast {
 			co.relayAddressUpdate(a)
 		}
 		co.currentControl = nil

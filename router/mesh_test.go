@@ -39,7 +39,7 @@ func TestBalancedWeighsCosts(t *testing.T) {
 	via.data[0].Store(away)
 	n := &node{id: "B", index: 1}
 	n.route.Store(&nodeRoute{via: via, cost: cost, origins: linkstate.Set{1}})
-	a := &addressEntry{dist: Balanced, priority: -1}
+	a := newEntry("", Balanced)
 	f := &forwarding{outs: consumerSet{}.with(local), remotes: []*node{n}}
 	m := &message{in: &inLink{inRead: 100}}
 	for range 100 {
@@ -117,7 +117,7 @@ func TestDuplicateMulticast(t *testing.T) {
 	for _, tt := range tests {
 		m := &message{in: &inLink{link: link{neighbour: tt.near}, control: tt.control}}
 		m.notes = annotation.Section{Ingress: []byte(tt.ingress), HasIngress: true, Trace: trace(tt.trace...), Hops: len(tt.trace)}
-		a := &addressEntry{dist: tt.dist}
+		a := newEntry("", tt.dist)
 		if got := r.isDuplicate(m, a); got != tt.want {
 			t.Errorf("%s: %v", tt.name, got)
 		}

@@ -108,7 +108,7 @@ func (r *Router) appendMulticastLegs(m *message, a *addressEntry, f *forwarding,
 			legs = append(legs, leg{m: m, a: a, out: out})
 		}
 	}
-	if len(f.remotes) > 0 && !a.controlOnly && a.dist != Flood && !m.exceedsHopLimit(r) { // the core forwards an advertisement itself, after processing it
+	if len(f.remotes) > 0 && !a.controlOnly && a.distribution() != Flood && !m.exceedsHopLimit(r) { // the core forwards an advertisement itself, after processing it
 		legs = r.appendNextHops(m, a, f, legs, start)
 	}
 	if m.in.beyond != nil && a != m.in.beyond {
@@ -129,7 +129,7 @@ func (r *Router) appendMulticastLegs(m *message, a *addressEntry, f *forwarding,
 func (r *Router) appendNextHops(m *message, a *addressEntry, f *forwarding, legs []leg, start int) []leg {
 	first := len(legs)
 	origin := 0
-	if a.dist == Multicast && m.notes.HasIngress {
+	if a.distribution() == Multicast && m.notes.HasIngress {
 		var ok bool
 		if origin, ok = r.routerIndex(m.notes.Ingress); !ok {
 			return legs // the paths from an unknown ingress router are not known (RT F33)
@@ -141,7 +141,7 @@ func (r *Router) appendNextHops(m *message, a *addressEntry, f *forwarding, legs
 next:
 	for _, n := range f.remotes {
 		rt := n.route.Load()
-		if rt.via == nil || (a.dist == Multicast && !rt.origins.Has(origin)) {
+		if rt.via == nil || (a.distribution() == Multicast && !rt.origins.Has(origin)) {
 			continue
 		}
 		out := m.linkTo(rt.via, a)
@@ -170,7 +170,7 @@ func (r *Router) isDuplicate(m *message, a *addressEntry) bool {
 		return r.hasReturned(m, a)
 	}
 	near := m.in.neighbour
-	if a.dist != Multicast || near == nil || m.in.control || !m.notes.HasIngress {
+	if a.distribution() != Multicast || near == nil || m.in.control || !m.notes.HasIngress {
 		return false
 	}
 	if m.notes.Hops > 1 && m.notes.TraceContains([]byte(r.node)) {

@@ -129,7 +129,7 @@ func (r *Router) warnOfIrregularity(format string, args ...any) {
 func (e *edge) noteMulticastGap(lost *Conn) {
 	var names []string
 	for a, p := range e.proxies {
-		if a.dist == Multicast && p.receiver.Wanted() {
+		if a.distribution() == Multicast && p.receiver.Wanted() {
 			names = append(names, a.key.Text())
 		}
 	}

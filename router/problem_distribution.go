@@ -25,7 +25,7 @@ func (r *Router) detectOutdatedAddresses(raise problem.Raise) {
 	}
 	o.entries = slices.DeleteFunc(o.entries, func(a *addressEntry) bool {
 		wanted := r.distributionOf(a.key)
-		return a.removed.Load() || wanted == a.byConfig || wanted == a.dist || len(a.fwd.Load().subs) > 0
+		return a.removed.Load() || wanted == a.byConfig || wanted == a.distribution() || len(a.fwd.Load().subs) > 0
 	})
 	o.entries = slices.Clone(o.entries) // frees the list of all entries
 	var outdated []*addressEntry
@@ -39,7 +39,7 @@ func (r *Router) detectOutdatedAddresses(raise problem.Raise) {
 	for _, a := range outdated {
 		name := a.key.Text()
 		raise(problem.DistributionChanged.New(problem.Info, name, "The address %s is now configured as %v, but stays %v at router %s while it is in use",
-			name, r.distributionOf(a.key), a.dist, r.opts.ID).Of(name))
+			name, r.distributionOf(a.key), a.distribution(), r.opts.ID).Of(name))
 	}
 }
 

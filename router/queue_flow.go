@@ -427,7 +427,7 @@ func (qe *queueEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 			return bl
 		}
 		load := int64(bl.cost)
-		if bl.entry.dist == Closest {
+		if bl.entry.distribution() == Closest {
 			load <<= 20
 		}
 		load += int64(bl.out.load.Load())

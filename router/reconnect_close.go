@@ -144,7 +144,7 @@ func (h *departingConn) staysBound(out *outLink, unsettledAtClose bool) bool {
 	a := out.addr
 	fromWaypoint := a.key.Class() == address.Mobile && a.key[1] != '0' && a.key[1] != address.FallbackPhase
 	return departure.EdgeLink{
-		Multicast:   a.dist == Multicast && !fromWaypoint,
+		Multicast:   a.distribution() == Multicast && !fromWaypoint,
 		Replaceable: fromWaypoint || len(a.fwd.Load().remotes) > 0,
 		Backlog:     out.queue.n > 0 && h.c.r.now() >= h.repliesDue,
 		Unsettled:   unsettledAtClose,

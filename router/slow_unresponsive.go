@@ -69,7 +69,7 @@ func (dc *deliveryCopy) canBlockOtherConsumers() bool {
 		return false
 	}
 	a := in.addr.Load()
-	return a == nil || a.dist != Balanced || in.isOnEdgeConn() || !dc.isUnicast()
+	return a == nil || a.distribution() != Balanced || in.isOnEdgeConn() || !dc.isUnicast()
 }
 
 // peerIsRouteContainer reports whether the link's peer is a broker. Its copy of a multicast is

@@ -427,14 +427,14 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 			remotes = append(remotes, n.id)
 		}
 		list[i] = AddressInfo{
-			Key: string(a.key), Distribution: a.dist, InProcess: uint32(len(f.subs)), Subscribers: uint32(f.outs.len()) + uint32(a.queueConsumers.Load()),
+			Key: string(a.key), Distribution: a.distribution(), InProcess: uint32(len(f.subs)), Subscribers: uint32(f.outs.len()) + uint32(a.queueConsumers.Load()),
 			Remotes: uint32(len(remotes)), RemoteHostRouters: remotes, Containers: uint32(a.containers.Load()),
 			AddressCounts: &a.AddressCounts, Priority: a.priority, diagnosis: asked, entry: a,
 		}
 		if a.key == address.NewKey(address.Local, helloName) {
 			list[i].Subscribers += uint32(r.neighbours.Load())
 		}
-		if a.dist == Balanced {
+		if a.distribution() == Balanced {
 			list[i].TransitOutstanding, list[i].Tracked = a.transitOutstanding()
 		}
 	}

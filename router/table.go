@@ -14,7 +14,6 @@ import (
 // destinations: the core maintains the destinations, and publishes them to readers in fwd.
 type addressEntry struct {
 	key      address.Key
-	dist     Distribution
 	byConfig Distribution // what the configuration gave its address when the entry was created
 	priority int32        // the priority of the messages between routers, 0..9; -1 = none
 	order    uint64       // rises with each new entry; management lists entries in this order
@@ -22,6 +21,7 @@ type addressEntry struct {
 
 	// Read by every reader that forwards to the address.
 	fwd     atomic.Pointer[forwarding]
+	dist    atomic.Uint32 // see distribution
 	next    atomic.Uint32 // the round-robin position among the destinations
 	removed atomic.Bool   // no longer in the table; look the key up again
 
@@ -49,6 +49,17 @@ type addressEntry struct {
 	refs        int // references from exchange next hops and alternates, AddressHolds and RouteHolds
 	hops        int // the part of refs that comes from exchanges
 }
+
+// newEntry returns an entry without a priority. It is not in the address table.
+func newEntry(key address.Key, dist Distribution) *addressEntry {
+	a := &addressEntry{key: key, priority: -1}
+	a.dist.Store(uint32(dist))
+	return a
+}
+
+// distribution returns the entry's present distribution. Any goroutine may call it, and two calls
+// may differ.
+func (a *addressEntry) distribution() Distribution { return Distribution(a.dist.Load()) }
 
 // A forwarding is a forwarding set: a snapshot of the destinations of an address. It is immutable,
 // so that readers can route messages without a lock.
@@ -121,7 +132,8 @@ func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32
 	}
 	co.entrySeq++
 	cfg, byConfig := co.configOfKey(key)
-	a := &addressEntry{key: key, dist: dist, byConfig: byConfig, priority: priority, order: co.entrySeq}
+	a := newEntry(key, dist)
+	a.byConfig, a.priority, a.order = byConfig, priority, co.entrySeq
 	a.fwd.Store(noForwarding)
 	co.tableMu.Lock()
 	co.table[key] = a
@@ -369,7 +381,7 @@ func (co *core) setLocalDestination(a *addressEntry, has bool) {
 	}
 	a.advertised = has
 	if has {
-		co.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(a.dist)})
+		co.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(a.distribution())})
 	} else {
 		co.stepLinkState(linkstate.LocalRemoved{Key: string(a.key)})
 	}

@@ -34,7 +34,8 @@ var coordinatorKey = address.NewKey(address.Local, queuelink.Coordinator)
 func (co *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{core: co, conn: l.conn, link: l}
 	l.in.toCoordinator = true
-	inbox := &addressEntry{key: coordinatorKey, dist: Closest, priority: -1, pinned: true} // not in the address table
+	inbox := newEntry(coordinatorKey, Closest)
+	inbox.pinned = true
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
 		if !co.postCall(func(*core) { x.handleRequest(q) }) {
 			q.Settle(amqp.StateReleased)
