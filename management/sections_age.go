@@ -12,8 +12,8 @@ import (
 	"qdrouter/management/internal/sections"
 )
 
-// A cluster applies a member's sections only if that member has read them after the last applied edit.
-// A restart must not make unedited sections look new, so a member stores when it first read them.
+// A restart must not make an outdated section lower a limit that drops messages (sections/outdated.go).
+// A cluster member therefore stores when it first read its sections.
 
 // sectionsReadName is the file in a member's dataDir that has a digest of the sections, and the time.
 const sectionsReadName = "sections.read"
@@ -35,7 +35,7 @@ func (a *Agent) noteSectionsRead(file *config.Config) {
 			stale = append(stale, path)
 		}
 	}
-	a.entities.fileReadAt = readAt
+	a.entities.firstReadAt = readAt
 	for _, path := range stale {
 		if err := diskio.Replace(path, fmt.Appendf(nil, "%s %d\n", digest, readAt), diskio.ReplaceOptions{Durable: true}); err != nil {
 			sectionHost{a}.Warnf("Cannot record when this member has read its sections, so they count as edited after a restart: %v", err)

@@ -49,7 +49,7 @@ func (p *Plan) appliesAtStart(s *Step) bool {
 	case !p.record.found: // a single broker's file has no rival, but a member's may be outdated
 		return !p.clustered
 	}
-	return p.isEdited(s) && (p.isFileNewer() || p.isNewer(s.Section))
+	return p.isEdited(s) && ((p.isFileNewer() && !p.mayBeOutdated(s)) || p.isNewer(s.Section))
 }
 
 // keep records a section that is not applied, and warns if it differs from the store.
@@ -59,6 +59,9 @@ func (p *Plan) keep(s *Step) {
 	if s.superseded && applied == "" && nameIsFree {
 		reason = "its queue may have changed since the section failed: reload to apply it"
 		s.AwaitsReload = true
+	}
+	if p.isEdited(s) && p.mayBeOutdated(s) {
+		reason = "the section would drop more messages, and this member has had it since before the last edit: edit the file, or use qdmanage update"
 	}
 	difference := "it is in the file and was deleted from the store"
 	if s.stored != nil {

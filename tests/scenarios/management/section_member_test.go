@@ -339,3 +339,19 @@ func TestOutdatedFileOfARestartedMemberDropsNoLaterMessages(t *testing.T) {
 		})
 	}
 }
+
+func TestRestartsApplyARollbackThatOnlyOneMemberHasEdited(t *testing.T) {
+	t.Parallel()
+	low, high := lossySections(2, 60, ""), lossySections(100, 3600, "")
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c, _ := StartClusterAndAccess(t, high)
+		first := c.AwaitLeader()
+		next := c.Follower(first)
+		reloadEach(high, low, first)
+		first.Agent(t).Await("queue", "ring", Attributes{"maxCount": 2})
+		next.Process.Terminate(t)
+		Start(next)
+		c.MakeLeader(next)
+		next.Agent(t).Await("queue", "ring", Attributes{"maxCount": 100})
+	})
+}
