@@ -66,11 +66,10 @@ type store struct {
 	count      map[string]int // by type
 	names      *config.Names  // detects conflicts with new entities
 
-	unapplied   map[sectionID]bool // sections that could not be applied in full
-	unremoved   []change           // removals that have failed; the next reload repeats them
-	waiting     waitingChanges
-	firstReadAt int64 // when a cluster member first read its present sections, in milliseconds since 1970
-	fileReadAt  int64 // when the queue and replication sections were read, in milliseconds since 1970
+	unapplied  map[sectionID]bool // sections that could not be applied in full
+	unremoved  []change           // removals that have failed; the next reload repeats them
+	waiting    waitingChanges
+	fileReadAt int64 // when the queue and replication sections were read, in milliseconds since 1970
 }
 
 func newStore() store {

@@ -1,29 +1,50 @@
 package sections
 
-import "qdrouter/broker/queue"
+import (
+	"slices"
 
-// A member that restarts with unedited sections may have missed an edit, or may be part of its rollback.
-// The member cannot tell which. It applies such a section unless the queue would then drop more messages.
+	"qdrouter/broker/queue"
+)
 
-// mayBeOutdated reports whether a section would make its queue drop more messages, although this member
-// has had it since before the last applied edit.
+// A new leader whose section equals an earlier version may have missed an edit, or may be part of its
+// rollback. The leader cannot tell which. It applies such a section unless the queue would only drop more.
+
+// maxFormer is how many replaced versions of each section a cluster remembers.
+const maxFormer = 8
+
+// mayBeOutdated reports whether a section is a version that the cluster has replaced, and would make
+// its queue drop more messages.
 func (p *Plan) mayBeOutdated(s *Step) bool {
-	return p.clustered && p.firstReadAt <= p.record.ReadAt && s.stored != nil && dropsMore(s.stored.Definition, s.wanted)
-}
-
-// dropsMore reports whether a queue or topic with the definition d may drop messages that it keeps with was.
-func dropsMore(was, d *queue.Definition) bool {
-	isLower := func(from, to int64) bool { return to > 0 && (from == 0 || to < from) } // 0 means no limit
-	dropsAtLimit := func(d *queue.Definition) bool { return d.Ring || d.Topic.Drop }
-	switch {
-	case dropsAtLimit(d) && (!dropsAtLimit(was) || isLower(was.MaxCount, d.MaxCount) || isLower(was.MaxSize, d.MaxSize)):
-	case d.LastValueKey != "" && d.LastValueKey != was.LastValueKey:
-	case isLower(was.Topic.ExpirySeconds, d.Topic.ExpirySeconds), isLower(was.MaxTTL, d.MaxTTL), isLower(was.DefaultTTL, d.DefaultTTL):
-	case d.DeadLetterAddress == queue.NoDeadLetters && was.DeadLetterAddress != queue.NoDeadLetters:
-	case d.ExpiryAddress == "" && was.ExpiryAddress != "":
-	case d.Lifetime != queue.Manual && d.Lifetime != was.Lifetime:
-	default:
+	former := p.record.Former[s.wanted.Name]
+	if len(former) == 0 || s.stored == nil || !dropsMore(s.stored.Definition, s.wanted) || dropsMore(s.wanted, s.stored.Definition) {
 		return false
 	}
-	return true
+	return slices.Contains(former, s.digest) || slices.ContainsFunc(p.record.Defaults, func(defaults Defaults) bool {
+		d, err := p.host.DefineWith(s.Section, defaults)
+		return err == nil && slices.Contains(former, digestOf(*d))
+	})
+}
+
+// formerVersions returns the record's Former, with the digests that this plan has replaced.
+func (p *Plan) formerVersions() map[string][]string {
+	all := map[string][]string{}
+	for name, digest := range p.record.Digests {
+		former := slices.Clone(p.record.Former[name])
+		if was := p.appliedBefore[name]; was != digest && was != "" && was != outOfStep && !slices.Contains(former, was) {
+			former = append(former, was)
+		}
+		if len(former) > 0 {
+			all[name] = former[max(0, len(former)-maxFormer):]
+		}
+	}
+	return all
+}
+
+// dropsMore reports whether a queue or topic with the definition d may drop stored messages that it
+// keeps with the definition was.
+func dropsMore(was, d *queue.Definition) bool {
+	isLower := func(from, to int64) bool { return to > 0 && (from == 0 || to < from) } // 0 means no limit
+	isSmallerRing := d.Ring && (!was.Ring || isLower(was.MaxCount, d.MaxCount) || isLower(was.MaxSize, d.MaxSize))
+	hasNewKey := d.LastValueKey != "" && d.LastValueKey != was.LastValueKey
+	return isSmallerRing || hasNewKey || isLower(was.Topic.ExpirySeconds, d.Topic.ExpirySeconds)
 }

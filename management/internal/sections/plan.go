@@ -12,23 +12,22 @@ import (
 
 // A Store is the broker that a plan is for. It is a single broker or its cluster's leader.
 type Store struct {
-	Broker      string
-	Clustered   bool
-	Defaults    Defaults // the broker's present ones
-	FirstReadAt int64    // when a member first read its present sections, in Unix milliseconds
-	Record      string   // the last result of [Plan.Record] that the broker has stored; "" = none
+	Broker    string
+	Clustered bool
+	Defaults  Defaults // the broker's present ones
+	Record    string   // the last result of [Plan.Record] that the broker has stored; "" = none
 }
 
 // A Plan is one start, reload or retry at one broker.
 type Plan struct {
-	host        Host
-	broker      string
-	clustered   bool
-	readAt      int64      // when the file was read, in Unix milliseconds
-	firstReadAt int64      // see Store.FirstReadAt
-	text        storedText // the text of the broker's shared sections, or the record's text if the router shares no file
-	record      *record
-	queues      map[string]*Queue // the broker's queues by name; nil until [Plan.stored] reads them
+	host          Host
+	broker        string
+	clustered     bool
+	readAt        int64      // when the file was read, in Unix milliseconds
+	text          storedText // the text of the broker's shared sections, or the record's text if the router shares no file
+	record        *record
+	appliedBefore map[string]string // a cluster's digests before the first step
+	queues        map[string]*Queue // the broker's queues by name; nil until [Plan.stored] reads them
 }
 
 // NewPlan returns a plan for a file that was read at readAt, in Unix milliseconds.
@@ -37,7 +36,11 @@ func NewPlan(h Host, s Store, readAt int64) *Plan {
 	if s.Defaults != nil && !slices.ContainsFunc(r.Defaults, func(d Defaults) bool { return maps.Equal(d, s.Defaults) }) {
 		r.Defaults = append(r.Defaults, s.Defaults)
 	}
-	return &Plan{host: h, broker: s.Broker, clustered: s.Clustered, readAt: readAt, firstReadAt: s.FirstReadAt, text: r.Shared, record: r}
+	p := &Plan{host: h, broker: s.Broker, clustered: s.Clustered, readAt: readAt, text: r.Shared, record: r}
+	if s.Clustered {
+		p.appliedBefore = maps.Clone(r.Digests)
+	}
+	return p
 }
 
 // stored returns the broker's queues as they were before the first step.
@@ -86,6 +89,9 @@ func (p *Plan) Record() string {
 	stored := *p.record
 	if p.text.Serial > stored.Shared.Serial {
 		stored.Shared = p.text
+	}
+	if stored.Former = nil; p.clustered {
+		stored.Former = p.formerVersions()
 	}
 	return stored.encode()
 }

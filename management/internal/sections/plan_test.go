@@ -115,7 +115,6 @@ func (s *site) apply(step *Step) {
 }
 
 func (s *site) start(file *config.Entity, readAt int64) {
-	s.store.FirstReadAt = readAt
 	p := NewPlan(s.host, s.store, readAt)
 	steps := p.Start([]*config.Entity{file})
 	s.apply(steps[0])

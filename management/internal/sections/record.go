@@ -27,6 +27,9 @@ type record struct {
 	// drops it when it stores a record.
 	Defaults []Defaults `json:"defaults,omitempty"`
 
+	// Former has the digests of the versions of each section that a cluster has replaced, oldest first. Release 0.5.0 ignores and drops it too.
+	Former map[string][]string `json:"former,omitempty"`
+
 	found bool // false for a new store and for one of release 0.1.0
 }
 

@@ -61,7 +61,7 @@ func (p *Plan) keep(s *Step) {
 		s.AwaitsReload = true
 	}
 	if p.isEdited(s) && p.mayBeOutdated(s) {
-		reason = "the section would drop more messages, and this member has had it since before the last edit: edit the file, or use qdmanage update"
+		reason = "the section would drop more messages, and equals an earlier version, so this member may have missed an edit. To apply it, use qdmanage update"
 	}
 	difference := "it is in the file and was deleted from the store"
 	if s.stored != nil {
