@@ -76,7 +76,7 @@ type Conn struct {
 	Beyond bool // the connection failed because the peer used a channel above our channel-max
 	Kept   int  // estimated memory of sessions and links, in octets, until the peer ends or detaches them
 
-	// CeilingProperties, a map or nil, are sent in a flow whose credit is reduced by [Link.SetCeiling], unless the link has FlowProperties.
+	// CeilingProperties, a map or nil, are sent in a flow whose credit is reduced by [Link.SetCeiling], beside the link's FlowProperties.
 	CeilingProperties Raw
 	// HoldsCredit, if not nil, reports whether a receiving link that we attach first gets a ceiling that allows no credit.
 	HoldsCredit func() bool

@@ -172,3 +172,15 @@ func (f *Flow) decodeAny(body []byte) (n int, err error) {
 	}
 	return n, r.done()
 }
+
+// joinMaps returns a map with the entries of two valid maps, either of which may be nil.
+func joinMaps(a, b Raw) Raw {
+	if a == nil {
+		return b
+	}
+	first, _ := a.Value()
+	second, _ := b.Value()
+	entries, _ := first.(Map)
+	more, _ := second.(Map)
+	return AppendValue(nil, append(entries, more...))
+}

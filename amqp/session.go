@@ -315,8 +315,8 @@ func (s *Session) sendFlow(l *Link) {
 			f.DeliveryCount = Opt[uint32]{dc, l.remoteAttached}
 			upTo := l.announcedLimit()
 			f.LinkCredit = Some(uint32(max(upTo.Diff(Serial(dc)), 0)))
-			if f.Properties == nil && upTo != l.Limit() {
-				f.Properties = s.Conn.CeilingProperties
+			if upTo != l.Limit() {
+				f.Properties = joinMaps(f.Properties, s.Conn.CeilingProperties)
 			}
 			if l.Choked {
 				f.LinkCredit.V = 0

@@ -93,7 +93,7 @@ func checkKind(n *node, a *amqp.Attach, forClient bool) *amqp.Error {
 	if topic, stated := queuelink.ParseExpectedKind(a.Properties); forClient && stated && topic != (n.topic != nil) {
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q has changed between a queue and a topic", name)}
 	}
-	if a.Role == amqp.RoleReceiver && n.topic == nil && queuelink.NeedsTopic(a.Source) {
+	if a.Role == amqp.RoleReceiver && n.topic == nil && queuelink.NeedsTopic(name, a.Source) {
 		return queuelink.NotATopic(name)
 	}
 	return nil

@@ -62,8 +62,6 @@ var runtimeTypes = []EntityType{
 				Description: "message priority that an inter-router link carries"},
 			{Name: "blockedReason", Type: Map, Wire: "map", Nullable: true, New: true,
 				Description: "why the link is blocked, as a map with the keys code, text, connection, router and user. The last three identify the cause, but a tenant sees no peer outside its address space. The value of user is 'user \"NAME\"' or 'anonymous clients at HOST', followed by 'of \"SCOPE\"' if the peer has a tenant or vhost. Null if the link is not blocked"},
-			{Name: "ignoredRequests", Type: List, Wire: "list<string>", Nullable: true, New: true,
-				Description: "what a receiver has asked for that has no effect, because its address is not an embedded queue or topic: selector, durable subscription, shared subscription or no-local. Null if there is nothing"},
 			{Name: "internal", Type: Boolean, Wire: "boolean", New: true,
 				Description: "whether the router has the link for its embedded queues rather than for a client. The messages on such a link are also counted on a client's link"},
 		},

@@ -37,7 +37,6 @@ var linkColumns = columns[router.LinkInfo]{
 	"settleRate":             func(l *router.LinkInfo) any { return l.SettleRate },
 	"creditAvailable":        func(l *router.LinkInfo) any { return l.CreditAvailable },
 	"zeroCreditSeconds":      func(l *router.LinkInfo) any { return l.ZeroCreditSeconds },
-	"ignoredRequests":        func(l *router.LinkInfo) any { return textList(l.IgnoredRequests) },
 	"internal":               func(l *router.LinkInfo) any { return l.Internal },
 	"blockedReason":          func(l *router.LinkInfo) any { return blockedReason(l.Blocked()) },
 }

@@ -68,8 +68,8 @@ func (r *Router) AddressConfigOf(text string) (cfg AddressConfig, ok bool) {
 	return cfg, false
 }
 
-// AddAddressConfig checks and adds an address configuration (RT F8 to F13). It applies only to
-// addresses that enter the table afterwards. The result has its identity and its normalised text.
+// AddAddressConfig checks and adds an address configuration (RT F8 to F13). An address in use
+// takes only its distribution. The result has its identity and its normalised text.
 // The error is ErrNameConflict or ErrDuplicate if the name or the pattern is in use.
 func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	settings := address.Settings{
@@ -82,35 +82,42 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	}
 	cfg.Prefix, cfg.Pattern = address.Trim(cfg.Prefix), address.Trim(cfg.Pattern)
 	r.callCore(func(co *core) {
-		co.configMu.Lock()
-		defer co.configMu.Unlock()
-		if co.configs.Has(cfg.Name) {
-			err = ErrNameConflict
-			return
-		}
 		kept := cfg
-		if !co.patterns.Add(pattern, &kept) {
-			err = ErrDuplicate
-			return
+		if err = co.addConfig(pattern, &kept); err == nil {
+			cfg.ID = kept.ID
+			co.configChanged(&kept, 1)
 		}
-		cfg.ID = co.nextIdentity()
-		kept.ID = cfg.ID
-		co.configs.Add(kept.ID, kept.Name, &kept)
-		co.configChanged(&kept, 1)
 	})
 	return cfg, err
 }
 
-// DeleteAddressConfig removes an address configuration, or returns ErrNotFound. Addresses that are
-// already in the table keep their settings.
+func (co *core) addConfig(pattern address.Pattern, cfg *AddressConfig) error {
+	co.configMu.Lock()
+	defer co.configMu.Unlock()
+	if co.configs.Has(cfg.Name) {
+		return ErrNameConflict
+	}
+	if !co.patterns.Add(pattern, cfg) {
+		return ErrDuplicate
+	}
+	cfg.ID = co.nextIdentity()
+	co.configs.Add(cfg.ID, cfg.Name, cfg)
+	return nil
+}
+
+// DeleteAddressConfig removes an address configuration, or returns ErrNotFound. An address in use
+// loses only its distribution.
 func (r *Router) DeleteAddressConfig(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(co *core) {
 		co.configMu.Lock()
-		defer co.configMu.Unlock()
-		if cfg, ok := co.configs.Remove(id); ok {
+		cfg, ok := co.configs.Remove(id)
+		if ok {
 			pattern, _ := address.ParsePattern(cfg.Prefix, cfg.Pattern)
 			co.patterns.Remove(pattern)
+		}
+		co.configMu.Unlock()
+		if ok {
 			co.configChanged(cfg, -1)
 			err = nil
 		}

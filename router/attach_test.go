@@ -67,14 +67,14 @@ func TestAttachAnswer(t *testing.T) {
 	p := newRig(t, nil).peer(nil)
 	properties := amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("a"), Value: "b"}}))
 	filter := amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("f"), Value: amqp.Described{Descriptor: amqp.Symbol("x"), Value: "y"}}}))
-	s := &amqp.Source{Address: amqp.Some("q"), Durable: amqp.Some(uint32(2)), Timeout: amqp.Some(uint32(9)), DistributionMode: "copy",
+	s := &amqp.Source{Address: amqp.Some("q"), Durable: amqp.Some(uint32(2)), Timeout: amqp.Some(uint32(9)), DistributionMode: "move",
 		Filter: filter, DefaultOutcome: amqp.StateReleased, Outcomes: amqp.AppendValue(nil, symbols("amqp:accepted:list")), Capabilities: amqp.AppendSymbol(nil, "queue")}
 	e := p.attach(amqp.RoleReceiver, amqp.Attach{Source: s, Target: &amqp.Target{Address: amqp.Some("here"), ExpiryPolicy: "never"},
 		SndSettleMode: amqp.Some(amqp.SndSettleModeUnsettled), RcvSettleMode: amqp.Some(amqp.RcvSettleModeSecond), Properties: properties,
 		OfferedCapabilities: amqp.AppendSymbol(nil, "c"), DesiredCapabilities: amqp.AppendSymbol(nil, "c"), MaxMessageSize: amqp.Some(uint64(5))})
 	p.g.run()
 	want := *s
-	want.DefaultOutcome, want.ExpiryPolicy = nil, "session-end"
+	want.DefaultOutcome, want.Filter, want.Durable, want.ExpiryPolicy = nil, nil, amqp.Opt[uint32]{}, amqp.ExpiryLinkDetach
 	a := e.answer
 	if a == nil || a.SndSettleMode != amqp.Some(uint8(2)) || a.RcvSettleMode != amqp.Some(uint8(0)) || a.MaxMessageSize != amqp.Some(uint64(0)) ||
 		a.Properties != nil || a.OfferedCapabilities != nil || a.DesiredCapabilities != nil || a.Unsettled != nil {

@@ -143,7 +143,6 @@ func (ce clientEnd) useQueue(end *queueEnd) {
 		} else {
 			was = l.out.addr
 			l.out.addr = a
-			l.out.ignored = nil
 		}
 	})
 	if a != nil && l.out != nil {

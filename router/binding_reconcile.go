@@ -100,7 +100,7 @@ func (qb *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	}
 	f.Vanished = qb.hasVanished(q)
 	f.HasLinks = len(qb.links) > 0
-	f.NeedsTopic = qb.requested != nil && !q.IsExternal() && queuelink.NeedsTopic(qb.requested)
+	f.NeedsTopic = qb.requested != nil && queuelink.NeedsTopic(qb.name, qb.requested)
 	return q, f
 }
 

@@ -338,6 +338,7 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	fh.locked.noteAnswer(l, f, fh.reader.b.now)
 	switch k := l.Owner.(type) {
 	case *outLink:
+		k.noteMulticastReport(f, fh.reader.b)
 		if !k.isRouted() && queuelink.Acquires(f) {
 			l.Fail(queuelink.ErrAcquisition)
 			return
@@ -369,6 +370,7 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 		k.reportBacklog()
 	case *inLink:
+		k.noteMulticastReport(f, fh.reader.b)
 		if k.usesQueue() {
 			k.noteFull(f, fh.reader.b)
 			k.relayProperties(f, fh.reader.b)

@@ -13,6 +13,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/problem"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/edgeproto"
 	"qdrouter/router/internal/incident"
 )
@@ -272,6 +273,9 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	a := &amqp.Attach{Name: ownLinkPrefix + RandomName(), Role: role, Source: source, Target: target}
 	if source.Address.V == edgeTracking {
 		a.DesiredCapabilities, a.OfferedCapabilities = trackingCapabilities, amqp.AppendSymbol(nil, capSettlesFirst)
+	}
+	if proxy, ok := owner.(*proxyLink); ok && proxy.wantsMulticast() {
+		a.Properties = queuelink.MulticastProperties
 	}
 	link, err := (&Core{e.core}).Attach(e.active(), class, a, owner)
 	if err != nil {

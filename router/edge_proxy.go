@@ -179,6 +179,7 @@ func (l *proxyLink) attach() {
 	if l.link == nil {
 		l.perform(l.Refused())
 	}
+	l.reportMulticast()
 }
 
 // phaseCapability returns the terminus capability that gives the link the same phase at the

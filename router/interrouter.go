@@ -23,6 +23,7 @@ func (co *core) startRouting() {
 	empty := knownNodes{}
 	co.nodesView.Store(&empty)
 	co.nodes = make(map[string]*node)
+	co.distributions.markers = map[address.Key]int{}
 	co.neighbourByLink = make(map[linkstate.LinkID]*neighbour)
 	if co.opts.Mode == Edge {
 		co.startEdge()
@@ -215,11 +216,11 @@ func (co *core) performAction(a linkstate.Action) {
 		}
 		co.postCall((*core).checkPaths)
 	case linkstate.RemoteAdded:
-		if n := co.nodes[a.Router]; n != nil && !co.catalog.LearnAddress(address.Key(a.Key), n, true) {
+		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, true) && !co.catalog.LearnAddress(address.Key(a.Key), n, true) {
 			co.mapAddress(address.Key(a.Key), n, a.Hint)
 		}
 	case linkstate.RemoteRemoved:
-		if n := co.nodes[a.Router]; n != nil && !co.catalog.LearnAddress(address.Key(a.Key), n, false) {
+		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, false) && !co.catalog.LearnAddress(address.Key(a.Key), n, false) {
 			co.unmapAddress(address.Key(a.Key), n)
 		}
 	case linkstate.RemotesFlushed:
@@ -227,6 +228,9 @@ func (co *core) performAction(a linkstate.Action) {
 			co.catalog.NodeLost(n)
 			for key := range n.mapped {
 				co.unmapAddress(key, n)
+			}
+			for key := range n.markers {
+				co.setMarker(key, n, false)
 			}
 		}
 	case linkstate.Duplicate:

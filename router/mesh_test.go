@@ -33,8 +33,8 @@ func TestStreamWithoutSections(t *testing.T) {
 func TestBalancedWeighsCosts(t *testing.T) {
 	r := &Router{}
 	const cost = 10
-	at := link{conn: new(Conn)}
-	local, away := &outLink{link: at, capacity: 250}, &outLink{link: at, capacity: 250}
+	c := new(Conn)
+	local, away := &outLink{link: link{conn: c}, capacity: 250}, &outLink{link: link{conn: c}, capacity: 250}
 	via := &neighbour{}
 	via.data[0].Store(away)
 	n := &node{id: "B", index: 1}

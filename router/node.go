@@ -16,8 +16,9 @@ type node struct {
 	route atomic.Pointer[nodeRoute]
 
 	// Owned by the core.
-	mapped    map[address.Key]struct{} // the addresses for which it has consumers
-	reachedAt int64                    // when it last became reachable, on the router's clock
+	mapped    map[address.Key]Distribution // the addresses for which it has consumers, with their hints
+	markers   map[address.Key]struct{}     // the addresses whose markers it announces
+	reachedAt int64                        // when it last became reachable, on the router's clock
 }
 
 // nodeRoute is the current route to a node. It is immutable.
@@ -116,7 +117,7 @@ func (co *core) setNodeRoute(n *node, rt *nodeRoute) {
 // addNode adds another router, with no route yet, and its R address. It also makes the router a
 // destination of the flood addresses.
 func (co *core) addNode(id string, index int) {
-	n := &node{id: id, index: index, mapped: make(map[address.Key]struct{})}
+	n := &node{id: id, index: index, mapped: map[address.Key]Distribution{}, markers: map[address.Key]struct{}{}}
 	n.route.Store(noRoute)
 	n.addr = co.ensureAddress(address.NewKey(address.Router, id), Closest, -1)
 	n.addr.pinned = true
@@ -174,11 +175,12 @@ func (co *core) removeRemote(a *addressEntry, n *node) bool {
 }
 
 // mapAddress records that router n has consumers of an address (IR 2.13), creates the entry if
-// necessary, and notifies link routing. hint is the distribution that n announced; a local
-// configuration overrides it. An address that is configured as unavailable is ignored.
+// necessary, and notifies link routing. hint is the distribution that n announced, which may have
+// changed. An address that is configured as unavailable is ignored.
 func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
-	dist, hinted := distributionFrom(hint)
-	if !hinted {
+	hinted, ok := distributionFrom(hint)
+	dist := hinted
+	if !ok {
 		dist = co.opts.DefaultDistribution
 	}
 	priority := int32(-1)
@@ -196,14 +198,24 @@ func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	if dist == Unavailable || (key.Class() == address.Mobile && key[1] == address.FallbackPhase) {
 		dist = Balanced // an unavailable or fallback address with consumers is balanced (RT F6, F42)
 	}
+	isNew := co.table[key] == nil
 	a := co.ensureAddress(key, dist, priority)
-	for _, x := range a.remotes {
-		if x == n {
-			return
-		}
+	if isNew && hinted == Multicast { // the router may take this hint back
+		a.spread.usual = co.defaultDistributionOf(key)
 	}
-	a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
-	n.mapped[key] = struct{}{}
+	former, isMapped := n.mapped[key]
+	if n.mapped[key] = hinted; !isMapped {
+		a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
+	}
+	if hinted == Multicast {
+		co.hearMulticast(a)
+	} else if isMapped && former == Multicast {
+		co.recountMulticast(a)
+	}
+	co.announceMarker(a)
+	if isMapped {
+		return
+	}
 	co.publishAddress(a)
 	co.routed.notifyLinkRouting(a, n, true)
 }
@@ -217,6 +229,7 @@ func (co *core) unmapAddress(key address.Key, n *node) {
 		return
 	}
 	co.routed.notifyLinkRouting(a, n, false)
+	co.announceMarker(a)
 	co.publishAddress(a)
 	co.dropIfUnused(a)
 }

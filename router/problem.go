@@ -38,7 +38,6 @@ func (r *Router) DetectProblems(raise problem.Raise) {
 		raise(r.leftoverProblem(user, left))
 	}
 	r.detectLostRouters(raise)
-	r.detectOutdatedAddresses(raise)
 	var brokers []directory.Broker
 	r.callCore(func(co *core) { brokers = co.catalog.Lists().Brokers() })
 	for _, b := range brokers {

@@ -81,7 +81,7 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 // mayHaveConsumerProblem reports whether judgeConsumer needs to examine the link. The link's
 // connection must be locked.
 func (s *suspectLink) mayHaveConsumerProblem() bool {
-	return s.isConsumer() && (s.l.counts.Rejected >= minRejections || len(s.l.out.ignored) > 0 || s.omitsShards())
+	return s.isConsumer() && (s.l.counts.Rejected >= minRejections || s.omitsShards())
 }
 
 // isConsumer reports whether the link leads to a consumer whose problems the router must detect. An
@@ -109,8 +109,8 @@ func (s *suspectLink) blame(kind problem.Kind, severity problem.Severity, format
 	return p
 }
 
-// judgeConsumer raises a problem for a consumer that rejects nearly every message, cannot use all
-// shards of its queue, or has requested a feature that its address lacks.
+// judgeConsumer raises a problem for a consumer that rejects nearly every message, or cannot use
+// all shards of its queue.
 func (s *suspectLink) judgeConsumer(raise problem.Raise) {
 	c, i, name := s.l.conn, &s.info, s.key.Text()
 	if s.isConsumer() && i.Rejected >= max(minRejections, 9*i.Accepted) {
@@ -120,10 +120,6 @@ func (s *suspectLink) judgeConsumer(raise problem.Raise) {
 	if s.omitsShards() {
 		raise(s.blame(problem.ShardsOmitted, problem.Warning,
 			"Address %s: Consumer %v uses transactions, and so gets messages only from the shards on its coordinator's connection", name, c.problemPeer()))
-	}
-	if len(i.IgnoredRequests) > 0 {
-		raise(s.blame(problem.RequestIgnored, problem.Warning, "Address %s: Consumer %v has made a request (%s) that has no effect, because %[1]s is not a queue or topic",
-			name, c.problemPeer(), strings.Join(i.IgnoredRequests, " and ")))
 	}
 }
 

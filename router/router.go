@@ -56,7 +56,6 @@ type Router struct {
 	configMu sync.RWMutex // guards configs and patterns; the core alone writes
 	configs  Roster[*AddressConfig]
 	patterns address.Patterns[*AddressConfig]
-	outdated outdatedAddresses
 
 	attachWindows attachWindows
 
@@ -132,6 +131,7 @@ type core struct {
 	clientIDs      *clientid.Registry
 	merges         *merge.Set
 	join           joinState
+	distributions  distributions
 
 	exchanges  exchangeTable
 	reconnects Roster[*reconnect]

@@ -259,9 +259,8 @@ type LinkInfo struct {
 	CreditAvailable   uint32
 	ZeroCreditSeconds uint32
 	Up                bool
-	Internal          bool     // the link serves embedded queues or their directory, not a client
-	EdgeProxy         bool     // the link represents the clients beyond a connection of role edge
-	IgnoredRequests   []string // what the receiver has asked for that has no effect at its address
+	Internal          bool // the link serves embedded queues or their directory, not a client
+	EdgeProxy         bool // the link represents the clients beyond a connection of role edge
 
 	diagnosis *diagnosis // computes the result of Blocked
 	link      *link
@@ -320,7 +319,6 @@ func (l *link) info(now int64) LinkInfo {
 		lc.fillInLinkInfo(l.in, &i)
 	} else {
 		lc.fillOutLinkInfo(l.out, &i)
-		i.IgnoredRequests = l.out.ignored
 	}
 	if i.CreditAvailable == 0 && l.noCreditSince != 0 {
 		i.ZeroCreditSeconds = uint32((now - l.noCreditSince) / 1e9)

@@ -14,10 +14,9 @@ import (
 // destinations: the core maintains the destinations, and publishes them to readers in fwd.
 type addressEntry struct {
 	key      address.Key
-	byConfig Distribution // what the configuration gave its address when the entry was created
-	priority int32        // the priority of the messages between routers, 0..9; -1 = none
-	order    uint64       // rises with each new entry; management lists entries in this order
-	endpoint *endpoint    // the router service at this address, or nil
+	priority int32     // the priority of the messages between routers, 0..9; -1 = none
+	order    uint64    // rises with each new entry; management lists entries in this order
+	endpoint *endpoint // the router service at this address, or nil
 
 	// Read by every reader that forwards to the address.
 	fwd     atomic.Pointer[forwarding]
@@ -44,6 +43,7 @@ type addressEntry struct {
 	fallback    *addressEntry // receives the messages for which this address has no consumer (RT F42)
 	fallbackFor *addressEntry // the address whose fallback this is
 	advertised  bool          // advertised to the network as having a local destination
+	spread      distributionState
 	tracking    addressTracking
 	exchange    *exchange
 	refs        int // references from exchange next hops and alternates, AddressHolds and RouteHolds
@@ -131,14 +131,18 @@ func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32
 		dist = always
 	}
 	co.entrySeq++
-	cfg, byConfig := co.configOfKey(key)
+	cfg, _ := co.configOfKey(key)
 	a := newEntry(key, dist)
-	a.byConfig, a.priority, a.order = byConfig, priority, co.entrySeq
+	a.priority, a.order = priority, co.entrySeq
+	a.spread.usual = dist
 	a.fwd.Store(noForwarding)
 	co.tableMu.Lock()
 	co.table[key] = a
 	co.tableMu.Unlock()
 	co.createFallback(a, cfg)
+	if co.distributions.markers[key] > 0 {
+		co.hearMulticast(a)
+	}
 	return a
 }
 
@@ -379,12 +383,10 @@ func (co *core) setLocalDestination(a *addressEntry, has bool) {
 	if co.linkState == nil || has == a.advertised {
 		return
 	}
-	a.advertised = has
-	if has {
-		co.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(a.distribution())})
-	} else {
+	if a.advertised = has; !has {
 		co.stepLinkState(linkstate.LocalRemoved{Key: string(a.key)})
 	}
+	co.reportDistribution(a)
 }
 
 // updateEdgeProxies makes an edge router attach or detach the links to its interior router that

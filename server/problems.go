@@ -49,13 +49,7 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	for _, p := range s.sharedProblems() {
 		raise(p)
 	}
-	isShared := s.shared.isConfigured()
-	s.router.DetectProblems(func(p problem.Problem) {
-		if p.Kind == problem.DistributionChanged && isShared { // without a shared file, an operator has made the change at this router
-			p.Severity = problem.Warning
-		}
-		raise(p)
-	})
+	s.router.DetectProblems(raise)
 	s.agent.DetectProblems(stallLimit, raise)
 	s.autoLinks.DetectProblems(id, func(name string) bool { return brokers[name].Broker != nil }, s.servedElsewhere, raise)
 	s.policy.DetectProblems(id, raise)

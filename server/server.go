@@ -184,7 +184,6 @@ func (s *Server) applyConfig() error {
 	s.router = router.New(router.Options{
 		ID:                  rt.Str("id"),
 		Area:                "0",
-		StrictTopics:        s.opts.Development,
 		Mode:                router.Mode(rt.Str("mode")),
 		Version:             s.opts.Version,
 		Metadata:            rt.Str("metadata"),

@@ -49,7 +49,6 @@ const (
 	SpanExport        Kind = "span-export"
 
 	SharedConfiguration Kind = "shared-configuration"
-	DistributionChanged Kind = "distribution-changed"
 )
 
 // Clusters and the network.
@@ -134,7 +133,6 @@ const (
 	ConsumerStuck     Kind = "consumer-stuck"
 	ConsumerSlow      Kind = "consumer-slow"
 	ConsumerRejects   Kind = "consumer-rejects"
-	RequestIgnored    Kind = "request-ignored"
 	ShardsOmitted     Kind = "shards-omitted"
 	Unavailable       Kind = "address-unavailable"
 	NoReceiver        Kind = "no-receiver"
@@ -155,8 +153,6 @@ var Kinds = []Description{
 		Remedy: "correct the file, and reload it"},
 	{Kind: SharedConfiguration, Meaning: "A router has refused the shared file or has none, or a source is silent or outdated", Report: "--rollout", Common: true, Doctor: Strict,
 		Remedy: "start a source of the shared file, or repair the network to it"},
-	{Kind: DistributionChanged, Meaning: "An address keeps its former distribution, because it was in use when that changed", Report: "-a",
-		Remedy: "disconnect all senders and receivers of the address at the same time, or restart this router"},
 	{Kind: RestartNeeded, Meaning: "A changed setting takes effect at the next start",
 		Remedy: "restart the router"},
 	{Kind: Configuration, Meaning: "A setting is probably a mistake, or has no effect",
@@ -314,8 +310,6 @@ var Kinds = []Description{
 		Remedy: "make the consumer faster, or use a queue or topic"},
 	{Kind: ConsumerRejects, Meaning: "A consumer of an ordinary address rejects nearly all messages", Report: "--why", Doctor: Strict,
 		Remedy: "the consumer's log should have the cause"},
-	{Kind: RequestIgnored, Meaning: "A selector or subscription has no effect at an ordinary address", Report: "--why", Doctor: Strict,
-		Remedy: "selectors and durable subscriptions need a queue or a topic"},
 	{Kind: ShardsOmitted, Meaning: "A transacted consumer cannot reach all shards of an external queue", Report: "--why", Doctor: Strict,
 		Remedy: "give each shard a consumer at a router whose $coordinator route leads to that broker, or consume without transactions"},
 	{Kind: Unavailable, Meaning: "Clients wait for the broker or router of their address", Report: "--why", Common: true,

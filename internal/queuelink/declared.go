@@ -26,7 +26,7 @@ func SplitDeclared(address string) (topic, name string, ok bool) {
 // create a topic of that name. The source may be nil.
 func WantsDeclared(address string, s *amqp.Source) bool {
 	_, _, ok := SplitDeclared(address)
-	return ok && s != nil && s.Capabilities.HasSymbol("queue")
+	return ok && s != nil && s.Capabilities.HasSymbol(CapQueue)
 }
 
 // NotDeclared returns the refusal of a receiver at an address TOPIC::NAME for which no broker has a

@@ -87,3 +87,17 @@ func IsStopping(f *amqp.Flow) bool { return Lookup(f.Properties, propertyStoppin
 
 // IsFull reports whether a flow has the property qd.full, which reports a queue at its hard limit.
 func IsFull(f *amqp.Flow) bool { return Lookup(f.Properties, propertyFull) != nil }
+
+// propertyMulticast is a property of the flows on an edge router's proxy link, and of its attach. It
+// says that the link's address is multicast (RT F6a).
+const propertyMulticast amqp.Symbol = "qd.multicast"
+
+// MulticastProperties are the properties of an attach that has only qd.multicast.
+var MulticastProperties = amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: propertyMulticast, Value: true}}))
+
+// SetMulticast adds the property qd.multicast to the link's flows, or removes it. If that is a
+// change, it schedules a flow.
+func SetMulticast(l *amqp.Link, multicast bool) { setFlag(l, propertyMulticast, multicast) }
+
+// ReportsMulticast reports whether the properties of a flow or attach have qd.multicast.
+func ReportsMulticast(properties amqp.Raw) bool { return Lookup(properties, propertyMulticast) != nil }

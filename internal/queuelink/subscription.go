@@ -19,7 +19,10 @@ const (
 	// checking a replacement.
 	Inspect amqp.Symbol = "qd.inspect"
 
-	capTopic  amqp.Symbol = "topic"
+	// CapTopic and CapQueue are the capabilities by which a terminus says what kind of node its client expects.
+	CapTopic amqp.Symbol = "topic"
+	CapQueue amqp.Symbol = "queue"
+
 	capShared amqp.Symbol = "shared"
 	capGlobal amqp.Symbol = "global"
 )
@@ -159,15 +162,18 @@ func IsDurable(s *amqp.Source) bool { return s.Durable.V != 0 }
 func IsShared(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capShared) }
 
 // NamesTopic reports whether a source says that its address is a topic, as JMS does.
-func NamesTopic(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capTopic) }
+func NamesTopic(s *amqp.Source) bool { return s.Capabilities.HasSymbol(CapTopic) }
 
 // TargetsTopic reports whether a sender takes its target for a topic. t may be nil.
-func TargetsTopic(t *amqp.Target) bool { return t != nil && t.Capabilities.HasSymbol(capTopic) }
+func TargetsTopic(t *amqp.Target) bool { return t != nil && t.Capabilities.HasSymbol(CapTopic) }
 
-// NeedsTopic reports whether a source asks for a subscription that only a topic can give: a shared
-// one, or a durable one as JMS asks for it. Other clients also attach durable sources to queues.
-func NeedsTopic(s *amqp.Source) bool {
-	return IsShared(s) || (IsDurable(s) && NamesTopic(s))
+// NeedsTopic reports whether a source asks for what the queue name cannot give: a subscription of its
+// own, or noLocal. A durable source alone does not, because clients also attach those to queues. JMS
+// programs may pass a declared subscription or a temporary queue to createTopic.
+func NeedsTopic(name string, s *amqp.Source) bool {
+	_, _, isDeclared := SplitDeclared(name)
+	_, _, noLocal, _ := TopicFilters(s.Filter)
+	return IsShared(s) || noLocal || (NamesTopic(s) && (IsDurable(s) || !(isDeclared || IsRouterName(name))))
 }
 
 // SuggestsTopic reports whether a source is durable or shared, or names a topic as JMS does.
@@ -178,7 +184,7 @@ func SuggestsTopic(s *amqp.Source) bool {
 // NotATopic returns the error for a source that [NeedsTopic], but whose address is a queue.
 func NotATopic(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
-		"%q is a queue, and a durable or shared subscription needs a topic: consume from it as a queue, or use a topic's name", name)}
+		"%q is a queue, and a subscription needs a topic: consume from it as a queue, or use the name of a topic or the prefix of a topicTemplate", name)}
 }
 
 // IsGlobal reports whether a source asks for a shared subscription that belongs to no container.
@@ -235,7 +241,7 @@ func TopicSourceInForce(asked *amqp.Source) *amqp.Source {
 	s := SourceInForce(asked)
 	s.DistributionMode = "copy"
 	s.Filter, _, _, _ = TopicFilters(asked.Filter)
-	s.Capabilities = keepSymbols(asked.Capabilities, capTopic, TemporaryTopic, capShared, capGlobal)
+	s.Capabilities = keepSymbols(asked.Capabilities, CapTopic, TemporaryTopic, capShared, capGlobal)
 	if IsDurable(asked) {
 		s.Durable, s.ExpiryPolicy = asked.Durable, "never"
 	}
@@ -245,14 +251,14 @@ func TopicSourceInForce(asked *amqp.Source) *amqp.Source {
 // TopicTargetInForce returns the parts of a requested target that a topic honours.
 func TopicTargetInForce(asked *amqp.Target) *amqp.Target {
 	t := TargetInForce(asked)
-	t.Capabilities = keepSymbols(asked.Capabilities, capTopic, TemporaryTopic)
+	t.Capabilities = keepSymbols(asked.Capabilities, CapTopic, TemporaryTopic)
 	return t
 }
 
 // DurableSource returns the AMQP source that describes an existing durable subscription: its
 // durability, filters and capabilities. It leaves the address and the expiry policy unset.
 func DurableSource(selectorText string, noLocal, shared, global bool) *amqp.Source {
-	capabilities := []amqp.Symbol{capTopic}
+	capabilities := []amqp.Symbol{CapTopic}
 	if shared {
 		capabilities = append(capabilities, capShared)
 	}

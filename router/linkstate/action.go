@@ -37,6 +37,9 @@ type LocalAdded struct {
 	Treatment Treatment
 }
 
+// AnnounceNow says that the pending address changes must not wait for others to be batched with them.
+type AnnounceNow struct{}
+
 // LocalRemoved says that an address lost its last local destination.
 type LocalRemoved struct{ Key string }
 
@@ -50,6 +53,7 @@ func (LinkUp) event()       {}
 func (LinkDown) event()     {}
 func (Received) event()     {}
 func (LocalAdded) event()   {}
+func (AnnounceNow) event()  {}
 func (LocalRemoved) event() {}
 
 // An Action is something the owner must do: Send, Relay, RouterAdded, RouterRemoved, RoutesChanged,
@@ -149,8 +153,8 @@ type Node struct {
 // Reachable reports whether there is a route to the router.
 func (n *Node) Reachable() bool { return n.Out != 0 }
 
-// RemoteAdded says that a router has a consumer of an address. Hint is the treatment to use if the
-// address is new here and has no local configuration (IR 2.13).
+// RemoteAdded says that a router has a consumer of an address. Hint is the address's treatment
+// at that router (IR 2.13). The action is repeated if the hint changes.
 type RemoteAdded struct {
 	Router string
 	Key    string

@@ -138,6 +138,8 @@ func (e *Engine) Step(now time.Time, ev Event, actions []Action) []Action {
 		e.local.add(ev.Key, ev.Treatment, e)
 	case LocalRemoved:
 		e.local.remove(ev.Key, e)
+	case AnnounceNow:
+		e.local.since = e.now.Add(-flushDelay)
 	case AvoidTransit:
 		e.avoidTransit()
 	default:

@@ -616,7 +616,7 @@ func TestAbsoluteMAU(t *testing.T) {
 	s.step(LocalRemoved{"M0goes"})
 	s.step(LocalRemoved{"M0back"})
 	s.step(LocalAdded{"M0back", TreatMulticast})
-	s.want(mar("B", 0), "MAU(id=A pv=1 area=0 mobile_seq=1 exist=['M0stays', 'M0goes', 'M0back'] hints=[2, 2, 1]) > amqp:/_topo/0/B/qdrouter.ma")
+	s.want(mar("B", 0), "MAU(id=A pv=1 area=0 mobile_seq=1 exist=['M0stays', 'M0goes', 'M0back'] hints=[2, 2, 2]) > amqp:/_topo/0/B/qdrouter.ma") // the new hint comes with the next sequence
 	s.want(mar("B", 1))
 	s.want(mar("X", 0))
 	s.wantLog("ROUTER_MA 5 Received MAR from an unknown router with router id X")

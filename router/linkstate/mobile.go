@@ -61,10 +61,11 @@ func (l *localAddresses) flushAt(others int, delay time.Duration) time.Time {
 type localAddr struct {
 	key       string
 	treatment Treatment
-	number    int  // orders addresses by age
-	present   bool // has local destinations
-	announced bool // included in the state of the current seq
-	pending   int  // number of its entry in added or deleted; 0 = none
+	told      Treatment // the treatment in the state of the current seq
+	number    int       // orders addresses by age
+	present   bool      // has local destinations
+	announced bool      // included in the state of the current seq
+	pending   int       // number of its entry in added or deleted; 0 = none
 }
 
 type pendingChange struct {
@@ -82,7 +83,7 @@ func (l *localAddresses) nextNumber() int {
 }
 
 // add records that an address has a local destination, and queues its announcement or cancels its
-// pending deletion. It ignores keys that routers do not synchronize.
+// pending deletion. A changed treatment is announced as another addition. It ignores keys that routers do not synchronize.
 func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	if !address.Key(key).Synced() {
 		return
@@ -93,12 +94,15 @@ func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	}
 	if a == nil {
 		a = &localAddr{key: key, number: l.nextNumber()}
+		l.entries[key] = a
+	}
+	switch isAdding := a.present && a.pending != 0; {
+	case a.announced && t == a.told:
+		a.pending = 0 // cancel the pending change
+	case !isAdding:
 		a.pending = l.nextNumber()
 		l.noteFirstChange(e)
 		l.added = append(l.added, pendingChange{a, a.pending})
-		l.entries[key] = a
-	} else if !a.present {
-		a.pending = 0 // cancel the pending deletion
 	}
 	a.treatment, a.present = t, true
 }
@@ -166,7 +170,7 @@ func (l *localAddresses) flush(e *Engine) bool {
 			m := next(p)
 			m.Add = append(m.Add, p.addr.key)
 			m.Treatments = append(m.Treatments, p.addr.treatment)
-			p.addr.announced = true
+			p.addr.announced, p.addr.told = true, p.addr.treatment
 		}
 	}
 	for _, p := range l.deleted {
@@ -223,7 +227,7 @@ func (e *Engine) marReceived(m *MAR) {
 	u := &MAU{Process: e.cfg.Process, ID: e.cfg.ID, Version: protocolVersion, Area: defaultArea, MobileSeq: e.local.seq,
 		Exist: make([]string, len(known)), Treatments: make([]Treatment, len(known))}
 	for i, a := range known {
-		u.Exist[i], u.Treatments[i] = a.key, a.treatment
+		u.Exist[i], u.Treatments[i] = a.key, a.told
 	}
 	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: u})
 	e.logf(moduleMA, Debug, "Sent MAU to requestor: mobile_seq=%d", e.local.seq)
@@ -300,11 +304,11 @@ func (e *Engine) mauReceived(m *MAU) {
 			hint = m.Treatments[i]
 		}
 		stays[key] = struct{}{}
-		if _, ok := n.mobile[key]; !ok {
+		if former, ok := n.mobile[key]; !ok || (former != hint && hint != TreatUnknown) {
 			if n.mobile == nil {
-				n.mobile = make(map[string]struct{})
+				n.mobile = make(map[string]Treatment)
 			}
-			n.mobile[key] = struct{}{}
+			n.mobile[key] = hint
 			e.emit(RemoteAdded{n.id, key, hint})
 		}
 	}

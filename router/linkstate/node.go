@@ -45,10 +45,10 @@ type node struct {
 	marOutstanding       bool      // a MAR that an out-of-sequence MAU caused is unanswered
 
 	mobileSeq     int64
-	mobile        map[string]struct{} // the addresses for which the router has consumers
-	unidentified  bool                // mobile includes the changes of a MAU whose process is unknown
-	confirmed     bool                // an absolute MAU has agreed with mobile since the router restarted
-	confirmAt     time.Time           // when to request all addresses, because mobile is in doubt; zero = no doubt
+	mobile        map[string]Treatment // the addresses for which the router has consumers
+	unidentified  bool                 // mobile includes the changes of a MAU whose process is unknown
+	confirmed     bool                 // an absolute MAU has agreed with mobile since the router restarted
+	confirmAt     time.Time            // when to request all addresses, because mobile is in doubt; zero = no doubt
 	versionLogged bool
 
 	orphanTicks int // ticks without any evidence that the router exists; never reset (IR 9.9)

@@ -88,7 +88,7 @@ func TestSubscriberDoesNotGetAQueue(t *testing.T) {
 	asJMS := &amqp.ReceiverOptions{SourceCapabilities: []string{"topic"}}
 	must(s.NewReceiver(ctx, "topic.news", asJMS))
 	must(s.NewReceiver(ctx, "topic.*", asJMS))
-	if _, err := s.NewReceiver(ctx, "news", asJMS); err == nil || !strings.Contains(err.Error(), "asks for a topic") {
+	if _, err := s.NewReceiver(ctx, "news", asJMS); err == nil || !strings.Contains(err.Error(), "needs a topic") {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }

@@ -123,8 +123,6 @@ func (r reason) nextStep() step {
 		return show("--clients", "fix the consumer; maxDeliveryAttempts limits only deliveries that it reports as failed")
 	case codeRejected:
 		return show("--clients", "the consumer's log should have the cause")
-	case codeIgnored:
-		return show("--clients", "selectors and durable subscriptions need a queue or a topic")
 	case codeDispatchRouter:
 		return show("--clients", "connect the subscribers to a qdrouter, or upgrade the Dispatch router")
 	case codeWildcard:

@@ -25,7 +25,6 @@ const (
 	codeForwardShards   reasonCode = "forward-shards"
 	codeForwardSource   reasonCode = "forward-source"
 	codeForwardWait     reasonCode = "forward-wait"
-	codeIgnored         reasonCode = "ignored"
 	codeMemory          reasonCode = "memory"
 	codeMergeFailed     reasonCode = "merge-failed"
 	codeMerging         reasonCode = "merging"
@@ -125,7 +124,6 @@ var reasonCodes = []codeRule{
 	{code: codeMemory, blocks: true},
 	{code: codeForwardSource, blocks: true},
 	{code: codeSecondaryDown, blocks: true},
-	{code: codeIgnored},
 	{code: codeUndeliverable},
 	{code: codeRejected},
 	{code: codeExpired},

@@ -23,7 +23,7 @@ func lossSeverity(lost int64, level severity) severity {
 // rejectsMost reports whether nearly all outcomes on the link are rejections.
 func (e clientLink) rejectsMost() bool { return mostOf(e.rejected, e.rejected+e.accepted) }
 
-// explainReceivers adds reasons for receivers that reject nearly everything, or that asked for something that has no effect.
+// explainReceivers adds reasons for receivers that reject nearly everything.
 func (d *diagnosis) explainReceivers() {
 	for _, e := range d.links {
 		if e.dir != "out" || e.peer.router || e.peer.host == problem.EmbeddedHost {
@@ -37,9 +37,6 @@ func (d *diagnosis) explainReceivers() {
 			r := e.reason(codeRejected, fmt.Sprintf("%s %s has rejected %d of %s", who, e.peer, e.rejected, problem.Messages(e.rejected+e.accepted)))
 			r.severity = lossSeverity(e.rejected, severityFault)
 			d.add(r)
-		}
-		if e.ignored != "" {
-			d.add(e.reason(codeIgnored, fmt.Sprintf("Consumer %s has made a request (%s) that has no effect, because %s is not a queue or topic", e.peer, e.ignored, d.address)))
 		}
 	}
 }

@@ -13,7 +13,7 @@ type routingConfig struct {
 }
 
 func newRoutingConfig(router string, self row, sections, addresses *rows) routingConfig {
-	c := routingConfig{sections: compare.NewSections(router, self.text("defaultDistribution"), sections.Table)}
+	c := routingConfig{sections: compare.NewSections(router, self.text("defaultDistribution"), self.text("mode") == "edge", sections.Table)}
 	for a := range addresses.all() {
 		if _, pattern, ok := routing.Key(a.text("name")).Route(); ok && a.number("containerCount")+a.number("remoteCount") > 0 {
 			c.routes.Set(pattern, true)

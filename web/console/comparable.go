@@ -31,9 +31,9 @@ type routerSettings struct {
 // are due to be read. Only a member of a cluster is asked for its policy, and only a router with
 // a waypoint for its autolinks.
 func querySettings(ctx context.Context, r *polledRouter, t *tables, now time.Time) (routerSettings, error) {
-	s, serial, defaultDistribution := r.settings, int64(0), ""
+	s, serial, defaultDistribution, isEdge := r.settings, int64(0), "", false
 	forEachRecord(t.router, func(self record) {
-		serial, defaultDistribution = self.number("sharedSerial"), self.text("defaultDistribution")
+		serial, defaultDistribution, isEdge = self.number("sharedSerial"), self.text("defaultDistribution"), self.text("mode") == "edge"
 	})
 	if s.sections != nil && s.serial == serial && (s.pollsToSkip > 0 || now.Sub(s.readAt) < settingsPeriod) {
 		s.pollsToSkip--
@@ -49,7 +49,7 @@ func querySettings(ctx context.Context, r *polledRouter, t *tables, now time.Tim
 			return s, err
 		}
 	}
-	s.sections = compare.NewSections(r.id, defaultDistribution, s.tables["router.config.address"])
+	s.sections = compare.NewSections(r.id, defaultDistribution, isEdge, s.tables["router.config.address"])
 	if s.sections.HasWaypoint() {
 		if _, err := s.tables.query(ctx, r.agent, "router.config.autoLink", r.unsupported); err != nil {
 			return s, err

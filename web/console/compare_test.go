@@ -93,8 +93,6 @@ func TestViewHasWhatDoctorFinds(t *testing.T) {
 		{`"queue": [{"name": "q", "site": "live"}, {"name": "out", "site": "live", "forwardTo": "q"}]`, `"queue": [{"name": "q", "site": "live"}]`, "warning Routers A and B both have q.*"},
 		{`"problem": [{"kind": "autolink-down", "severity": "info", "text": "Down"}]`, "", "warning Down"},
 		{link("M0q", "in", "1", `, "blockedReason": {"code": "no-consumer"}`), "", "doubt Messages for q are blocked at the moment"},
-		{`"problem": [{"kind": "distribution-changed", "severity": "info", "address": "q", "text": "Stays"}], ` + receiver("M0q", "multicast"), "",
-			"info Stays; page q info; doubt Routers may disagree about q.*"},
 		{`"router": [{"defaultDistribution": "multicast"}]`, `"router": [{"defaultDistribution": "closest"}]`,
 			"doubt The defaultDistribution is multicast at router A, but not at router B"},
 		{`"router": [{"defaultDistribution": "multicast"}]`, "", ""}, // router B is too old to report its own

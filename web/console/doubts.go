@@ -3,8 +3,6 @@ package console
 import (
 	"fmt"
 	"slices"
-
-	"qdrouter/internal/problem"
 )
 
 // A doubtRow is an object, because programs that read the view expect that of every list's items.
@@ -19,7 +17,7 @@ const maxDoubtedAddresses = 3
 // has no problem to show. The page then does not say that all is well.
 func (n *network) addDoubts(routers map[string]*polledRouter) {
 	var multicast, other string // a router with each kind of default distribution
-	blocked, outdated := map[string]bool{}, map[string]problemRow{}
+	blocked := map[string]bool{}
 	for _, id := range sortedKeys(routers) {
 		r := routers[id]
 		if r.isForbidden {
@@ -28,11 +26,6 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 		for name, at := range r.addresses {
 			if at.why != nil || at.hasBlockedLink {
 				blocked[name] = true
-			}
-		}
-		for _, p := range r.problems {
-			if p.Kind == problem.DistributionChanged && len(routers) > 1 {
-				outdated[p.Address] = problemRow{Kind: string(p.Kind), Severity: p.Severity.String(), Text: p.Text, Remedy: p.Remedy, Router: id}
 			}
 		}
 		switch s := r.settings.sections; {
@@ -46,14 +39,7 @@ func (n *network) addDoubts(routers map[string]*polledRouter) {
 	// A router lists a blocked address only after a while, and not if another router is the cause.
 	n.doubtAddresses(sortedKeys(blocked), "Messages for %s are blocked at the moment")
 
-	// In the next two cases routers may disagree about an address. The comparison can miss that,
-	// because a poll omits the addresses that a router does not use.
-	n.doubtAddresses(sortedKeys(outdated), "Routers may disagree about %s after a change of distribution")
-	for _, a := range n.Addresses {
-		if row, isOutdated := outdated[a.Name]; isOutdated && a.Disagreement == nil {
-			a.Disagreement = &row
-		}
-	}
+	// The comparison of the routers can miss this, because a poll omits the addresses that a router does not use.
 	if multicast != "" && other != "" {
 		n.Doubts = append(n.Doubts, doubtRow{fmt.Sprintf("The defaultDistribution is multicast at router %s, but not at router %s", multicast, other)})
 	}

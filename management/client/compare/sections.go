@@ -30,6 +30,7 @@ func (s settings) String() string {
 // Sections are the address sections of one router. They do not change.
 type Sections struct {
 	router      string
+	isEdge      bool
 	patterns    address.Patterns[settings]
 	written     []writtenSection // the sections that were not created for a queue
 	fallback    settings
@@ -45,9 +46,9 @@ type writtenSection struct {
 }
 
 // NewSections reads a router's table of router.config.address, which may be nil.
-func NewSections(router, defaultDistribution string, table *client.Table) *Sections {
-	s := &Sections{router: router, reported: defaultDistribution, fallback: settings{cmp.Or(defaultDistribution, "balanced"), "0", "0"}}
-	content := []string{s.fallback.distribution}
+func NewSections(router, defaultDistribution string, isEdge bool, table *client.Table) *Sections {
+	s := &Sections{router: router, isEdge: isEdge, reported: defaultDistribution, fallback: settings{cmp.Or(defaultDistribution, "balanced"), "0", "0"}}
+	content := []string{fmt.Sprint(defaultDistribution, isEdge)}
 	for _, section := range entitiesOf(table) {
 		prefix, written := section.Text("prefix"), section.Text("pattern")
 		pattern, err := address.ParsePattern(prefix, written)
@@ -96,6 +97,19 @@ func (s *Sections) settingsOf(name string) settings {
 	return s.fallback
 }
 
+// disagree reports whether two routers treat an address differently.
+func disagree(a, b *Sections, name string) bool {
+	return a.settingsOf(name) != b.settingsOf(name) && !a.passesMulticast(b, name) && !b.passesMulticast(a, name)
+}
+
+// passesMulticast reports whether the router's multicast section for an address also applies at
+// another, which has none (RT F6). An edge router's does not for the messages of anonymous senders.
+func (s *Sections) passesMulticast(to *Sections, name string) bool {
+	own, _ := s.patterns.Match(name)
+	_, isConfigured := to.patterns.Match(name)
+	return own == settings{"multicast", "0", "0"} && !s.isEdge && !isConfigured && s.reported != "" && to.reported != "" && to.reported != "unavailable"
+}
+
 // Differences are the address sections that some routers lack or set differently.
 type Differences struct {
 	Findings []Finding
@@ -107,7 +121,7 @@ type Differences struct {
 // About returns the disagreement about an address that one of the sections matches.
 func (d *Differences) About(name string) (f Finding, found bool) {
 	pair, found := d.routers.Match(name)
-	if !found || pair[0].settingsOf(name) == pair[1].settingsOf(name) {
+	if !found || !disagree(pair[0], pair[1], name) {
 		return f, false
 	}
 	return disagreement(name, pair[0], pair[1]), true
@@ -136,8 +150,7 @@ func AddressSections(routers []*Sections, isHosted func(name string) bool) *Diff
 				continue
 			}
 			seen[name], d.Compared = true, len(routers) > 1
-			want := s.settingsOf(name)
-			if i := slices.IndexFunc(distinct, func(o *Sections) bool { return o.settingsOf(name) != want }); i >= 0 {
+			if i := slices.IndexFunc(distinct, func(o *Sections) bool { return disagree(s, o, name) }); i >= 0 {
 				d.Findings = append(d.Findings, disagreement(name, s, distinct[i]))
 				d.routers.Set(section.pattern, [2]*Sections{s, distinct[i]})
 			}

@@ -285,12 +285,10 @@ func TestDurableReceiverInANetworkWithoutABroker(t *testing.T) {
 			if name != "alone" {
 				Start(spoke)
 			}
-			if !l.Within(limit, l.IsAnswered) || l.Answer.Source.Durable.V == 0 {
-				t.Fatalf("the answer after %v is %+v, want the echo of the source", limit, l.Answer)
+			if !l.Within(limit, l.IsAnswered) {
+				t.Fatalf("the receiver has no answer after %v", limit)
 			}
-			l.Grant(1)
-			hub.Publish("feed", "direct")
-			l.Expect("direct")
+			l.ExpectRefusalWith(amqp.ErrCondNotFound, "add a topic section")
 		})
 	}
 }

@@ -145,9 +145,6 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 		{problem.ConsumerRejects, problem.Warning, "FAIL", "has rejected 10 of 10", func(s *scene) func() {
 			return s.consume(func(d *Delivery) { d.Settle(amqp.AppendRejected(nil, nil)) })
 		}},
-		{problem.RequestIgnored, problem.Warning, "FAIL", "(selector) that has no effect", func(s *scene) func() {
-			return s.consume(func(d *Delivery) { Accept(d) }, WithSelector("a = 1"))
-		}},
 		{problem.ConnectionLimit, problem.Critical, "FAIL", "maxConnections reached", func(s *scene) func() {
 			for range 11 {
 				socket, _ := s.Dial(s.a.Clients)

@@ -179,19 +179,12 @@ func TestJoinWaitEndsTheHold(t *testing.T) {
 	})
 }
 
-func TestAddressInUseKeepsItsDistribution(t *testing.T) {
+func TestAddressInUseTakesItsNewDistribution(t *testing.T) {
 	simulate(t, func(t *Simulation) {
 		hub, shop := startShop(t)
-		s := shop.Connect(t)
-		s.Receiver("news").ExpectUsable()
-		s.Receiver("other").ExpectUsable()
+		shop.Connect(t).Sender(Named, "news").ExpectAttached()
 		hub.PublishShared(2, news)
-		p := awaitProblem(shop, problem.DistributionChanged, "news is now configured as multicast, but stays balanced")
-		if p.Severity != problem.Warning || !strings.Contains(p.Remedy, "disconnect all") {
-			t.Errorf("the problem is %+v", p)
-		}
-		s.Conn.Close()
-		expectNoProblem(shop, problem.DistributionChanged)
+		AwaitSerial(2, shop)
 		expectMulticast(t, shop, "news")
 	})
 }

@@ -1,0 +1,116 @@
+package router
+
+import (
+	"fmt"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// An ordinary address stores no messages and applies no filters. This file refuses the receivers that
+// ask for more (RT E14a). Ignoring such a request would give a wrong result without an error.
+
+// An ordinaryNode is what decides which requests an address without an embedded queue or topic honours.
+type ordinaryNode struct {
+	name     string
+	dist     Distribution // with the new link's wish for a topic taken into account
+	waypoint bool         // the receivers share one link to an external broker
+}
+
+// refusalOfSource returns why the node cannot serve a receiver with the source s, or nil.
+func (n ordinaryNode) refusalOfSource(s *amqp.Source) *amqp.Error {
+	_, selector, noLocal, _ := queuelink.TopicFilters(s.Filter)
+	multicast := n.dist == Multicast
+	// Receivers of queues ask for a durable source too, and a waypoint's queue provides that.
+	outlivesLink := queuelink.IsDurable(s) && (queuelink.NamesTopic(s) || multicast || (s.ExpiryPolicy == "never" && !n.waypoint))
+	switch {
+	case queuelink.SuggestsTopic(s) && queuelink.IsWildcard(n.name) && !n.waypoint:
+		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
+			"no topicTemplate covers %q, and a wildcard subscription needs one: check the words before the wildcard, or create the template", n.name)}
+	case queuelink.IsShared(s):
+		return n.lacks(amqp.ErrCondNotFound, "a shared subscription", "topic")
+	case outlivesLink:
+		return n.lacks(amqp.ErrCondNotFound, "a durable subscription", "topic")
+	case noLocal:
+		return n.lacks(amqp.ErrCondNotImplemented, "noLocal", "topic")
+	case selector != "" && multicast:
+		return n.lacks(amqp.ErrCondNotImplemented, "a selector", "topic")
+	case selector != "":
+		return n.lacks(amqp.ErrCondNotImplemented, "a selector", "queue")
+	case queuelink.NamesTopic(s) && !multicast:
+		return errNotMulticast(n.name, n.dist)
+	case s.DistributionMode == "copy" && (!multicast || s.Capabilities.HasSymbol(queuelink.CapQueue)):
+		return n.lacks(amqp.ErrCondNotImplemented, "browsing", "queue")
+	}
+	return nil
+}
+
+// lacks returns the refusal of a request that only a node of the given kind, queue or topic, provides.
+func (n ordinaryNode) lacks(condition amqp.Symbol, request, kind string) *amqp.Error {
+	text := fmt.Sprintf("there is no %s %q, and %s needs one: check the name, or add a %[1]s section with that name", kind, n.name, request)
+	switch {
+	case n.waypoint:
+		condition, text = amqp.ErrCondNotImplemented, fmt.Sprintf(
+			"%s is not supported on %q: it is a waypoint, whose receivers share one link to the broker. Use a linkRoute or a %s section for this address", request, n.name, kind)
+	case strings.HasPrefix(n.name, address.Temporary):
+		text = fmt.Sprintf("%s needs a %s, and the temporary address %q is none: add a broker section to a router, to host temporary queues and topics", request, kind, n.name)
+	}
+	return &amqp.Error{Condition: condition, Description: text}
+}
+
+func errNotMulticast(name string, dist Distribution) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
+		"a subscriber needs every message, but the address %q is configured as %v: use another name, or give its address section distribution: multicast", name, dist)}
+}
+
+// checkRequest returns why a client's link cannot attach to the ordinary address that v names, or nil.
+//
+// A waypoint may still turn out to be an embedded queue or topic, which would adopt the link. That is
+// possible while a router in a network has no neighbour, and no autolink for the address. The refusal
+// is then stored in lateRefusal until the link's first message.
+func (co *core) checkRequest(l *link, a *amqp.Attach, v attachDecision) *amqp.Error {
+	at, name := co.table[v.key], v.key.Text()
+	n := ordinaryNode{name: name, dist: v.dist, waypoint: v.key.Class() == address.Mobile && co.isWaypoint(name)}
+	if at != nil {
+		n.dist = at.distribution()
+	}
+	if _, isConfigured := co.sectionDistribution(v.key); !isConfigured && v.key.Class() == address.Mobile {
+		if err := checkOneKind(at, l); err != nil {
+			return err
+		}
+		if l.wish == topicNode {
+			n.dist = Multicast
+		}
+	}
+	if l.out == nil {
+		return nil
+	}
+	if queuelink.WantsDeclared(name, a.Source) && co.namesSubscription(name) {
+		return queuelink.NotDeclared(name)
+	}
+	refusal := n.refusalOfSource(a.Source)
+	if n.waypoint && co.opts.Mode != Standalone && len(co.open.routers) == 0 && (at == nil || at.refs == 0) {
+		l.out.lateRefusal = refusal
+		return nil
+	}
+	return refusal
+}
+
+// checkOneKind refuses the link l if this router's clients would then use the unconfigured address at
+// both as a topic and as a queue. Each of the queue's consumers would get every message. at may be nil.
+func checkOneKind(at *addressEntry, l *link) (err *amqp.Error) {
+	consumesQueue := func(l *link) bool { return l.out != nil && l.wish == queueNode }
+	mayConflict := at != nil && ((l.wish == topicNode && at.distribution() != Multicast) || (consumesQueue(l) && at.spread.asked))
+	if !mayConflict {
+		return nil
+	}
+	at.eachLink(func(_ *addressEntry, other *link) {
+		if err == nil && ((l.wish == topicNode && consumesQueue(other)) || (consumesQueue(l) && other.wish == topicNode)) {
+			err = &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
+				"clients cannot use %q both as a queue and as a topic: give the two different names", at.key.Text())}
+		}
+	})
+	return err
+}
