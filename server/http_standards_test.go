@@ -43,3 +43,18 @@ func TestWebsocketFramesFitThePeersFrameSize(t *testing.T) {
 		t.Errorf("the message did not arrive whole: %v", err)
 	}
 }
+
+// WEB 3.1. Azure's JavaScript libraries offer only the name from a draft of the binding.
+func TestWebsocketTakesTheDraftsSubprotocol(t *testing.T) {
+	r := start(t, httpListener("web"))
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	ws, _, err := websocket.Dial(ctx, "ws://"+r.Addr("web").String(), &websocket.DialOptions{HTTPClient: browser(t, nil), Subprotocols: []string{"AMQPWSB10"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ws.CloseNow()
+	if got := ws.Subprotocol(); got != "AMQPWSB10" {
+		t.Errorf("got the subprotocol %q, want AMQPWSB10", got)
+	}
+}
