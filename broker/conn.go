@@ -75,7 +75,9 @@ type conn struct {
 	hasDeadline        bool             // close has set the socket's deadline
 	timedOut           bool
 	peerIsRouter       bool // the peer is a router, so an outcome released may not come from an application
+	hasBegun           bool // traits take the peer's first begin into account
 	traits             clientrule.Traits
+	undelivered        clientrule.Undelivered
 }
 
 func newConn(b *Broker, nc net.Conn, guard Guard) *conn {

@@ -37,7 +37,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	decoded, _ := o.Properties.Value()
 	properties, _ := decoded.(amqp.Map)
 	e.peerIsRouter = queuelink.IsRouter(properties)
-	e.traits = clientrule.TraitsOf(properties)
+	e.traits = clientrule.TraitsOf(o, nil)
 	e.wire.nc.SetDeadline(time.Time{})
 	var refusal *amqp.Error
 	if e.guard != nil {
@@ -62,6 +62,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if refusal == nil && e.supervisor != nil {
 		e.limiter = e.supervisor.Intercept(e.e, supervisedConn{e.conn})
 		e.tenant = e.supervisor.Admitted(supervisedConn{e.conn})
+		e.undelivered = e.supervisor.Undelivered()
 		e.core().quotas.AssignUser(&e.account, e.supervisor.QuotaUser())
 	}
 	if e.uplink {
@@ -86,7 +87,10 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 
 // RemoteBegin creates the broker's state for a session that the peer begins. It returns an error if
 // there is no memory for the session.
-func (e frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
+func (e frameHandler) RemoteBegin(s *amqp.Session, begin *amqp.Begin) *amqp.Error {
+	if !e.hasBegun {
+		e.hasBegun, e.traits = true, clientrule.TraitsOf(e.e.Remote, begin)
+	}
 	if s.Owner != nil {
 		return nil // the broker began this session
 	}

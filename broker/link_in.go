@@ -9,6 +9,7 @@ import (
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 )
@@ -452,6 +453,9 @@ func (l *inLink) reject(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 func (l *inLink) settleUnaccepted(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
 	if !settled {
 		l.counts.Outcome(outcome, 1)
+		if c := l.s.c; c.undelivered.Rejects(c.traits, false) {
+			outcome = clientrule.Rejection(outcome)
+		}
 		l.s.settle(k, amqp.RoleReceiver, id, id, outcome)
 	}
 	l.returnCredit(k, 1)

@@ -137,7 +137,8 @@ var transportTypes = []EntityType{
 			{Name: "uniqueClientIds", Type: Boolean, Default: true, Create: true, New: true,
 				Description: "whether a client can ask to be the only connection with its client id (container id), as Qpid JMS does. Applies to the roles normal and broker, in a network that has topics"},
 			{Name: "rejectUndelivered", Type: Boolean, Create: true, New: true,
-				Description: "whether senders get the outcome rejected instead of released or modified, which some libraries, such as go-amqp, report as success. Applies to the role normal"},
+				Description: "whether senders get the outcome rejected instead of released or modified, which some libraries, such as go-amqp, report as success. " +
+					"If not set, they do, except on link routes and with Qpid JMS, Proton and rhea. Routers and recognised brokers never do. Applies to the roles normal and broker"},
 			{Name: "streamMessages", Type: Boolean, Create: true, New: true,
 				Description: "whether every consumer of a plain address gets a message of over 128 KiB while it arrives. By default only Proton does, because an aborted message stops the consumers of Qpid JMS, go-amqp and rhea. Applies to the roles normal and route-container"},
 			{Name: "console", Type: Boolean, Default: false, Create: true, New: true,

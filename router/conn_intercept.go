@@ -146,9 +146,10 @@ func (fh frameHandler) intercept(a *Admission) {
 // Intercept starts the rate limiter, token expiry and token renewal of a broker's admitted client.
 // It returns the limiter, or nil if the client has no rate limit.
 func (v *Visitor) Intercept(engine *amqp.Conn, host intercept.Host) *ratelimit.Limiter {
+	traits := clientrule.TraitsOf(engine.Remote, nil)
 	v.interceptors = v.r.startInterceptors(interceptedConn{
 		Host: host, engine: engine, options: &v.o, admission: &v.admission, event: v.event,
-		classOf: func(a *amqp.Attach) ratelimit.Class { return clientRateClass(a, clientrule.TraitsOf(v.properties)) },
+		classOf: func(a *amqp.Attach) ratelimit.Class { return clientRateClass(a, traits) },
 	})
 	return v.interceptors.limiter
 }

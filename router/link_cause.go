@@ -47,7 +47,7 @@ func (lc *lockedConn) isDismissed() bool {
 // (CFG A28c). The caller holds the connection's lock.
 func (in *inLink) leftInOrder() bool {
 	c := in.conn
-	mayBeAnswer := c.servesClients() && c.closedForReconnect.Load() && !c.remote.Load().traits.LeavesWithoutClose(c.locked.eng.Remote)
+	mayBeAnswer := c.servesClients() && c.closedForReconnect.Load() && !c.remote.Load().traits.LeavesWithoutClose()
 	return in.cause == clientrule.Closed && !in.isFromBroker() && !mayBeAnswer
 }
 

@@ -79,7 +79,7 @@ func (fh frameHandler) postAttach(ev event) {
 		// The follower is installed first, so that it sees a commit only after the commit gate has
 		// passed it.
 		fh.locked.interceptors.followed = departure.Follow(ev.link.amqp)
-		fh.locked.interceptors.commits = commitgate.Start(ev.link.amqp, connHost{fh.Conn}, fh.remote.Load().traits, fh.locked.interceptors.limiter.LimitOf)
+		fh.locked.interceptors.commits = commitgate.Start(ev.link.amqp, connHost{fh.Conn}, fh.remote.Load().traits, fh.remote.Load().undelivered, fh.locked.interceptors.limiter.LimitOf)
 	}
 	limiter := fh.locked.interceptors.limiter
 	if fh.opts.Role == RoleEdge {

@@ -280,8 +280,7 @@ func (c *Conn) closeAtShutdown() {
 		lc := &c.locked
 		lc.interceptors.commits.ReturnParked()
 		isOpenClient := c.hasOpened() && c.opts.Incoming && c.servesClients()
-		if isOpenClient && c.remote.Load().isProton &&
-			!queuelink.IsRouter(c.remote.Load().properties) {
+		if isOpenClient && c.remote.Load().traits.StallsAtClose {
 			c.closedForReconnect.Store(true)
 			lc.eng.Mute()
 			lc.cutAfterFlush = true

@@ -346,6 +346,7 @@ func connOptions(g *rig) ConnOptions {
 func (g *rig) peer(edit func(*ConnOptions, *amqp.ConnConfig)) *peer {
 	o := connOptions(g)
 	cfg := amqp.ConnConfig{ContainerID: "peer", MaxFrameSize: 65536, ChannelMax: 10}
+	cfg.Properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: "qdrouter client"}}) // our own programs get early outcomes
 	if edit != nil {
 		edit(&o, &cfg)
 	}

@@ -81,7 +81,10 @@ func (lc *lockedConn) newSession(s *amqp.Session) *session {
 // RemoteBegin creates the router's half of a session that the peer begins, and charges its memory.
 // It returns an error, which closes the connection, if a client exceeds its share of the memory for
 // links.
-func (fh frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
+func (fh frameHandler) RemoteBegin(s *amqp.Session, begin *amqp.Begin) *amqp.Error {
+	if fh.hasOpened() && !fh.remote.Load().hasBegun {
+		fh.recognizeLibrary(begin)
+	}
 	if s.Owner == nil { // otherwise the router began it
 		fh.locked.newSession(s)
 	}

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/bearer"
+	"qdrouter/internal/clientrule"
 	"qdrouter/router"
 	"qdrouter/security"
 )
@@ -76,7 +77,7 @@ func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 	o.RefuseCompression = e.Bool("refuseCompression")
 	o.MultiTenant = e.Bool("multiTenant")
 	o.UniqueClientIDs = e.Bool("uniqueClientIds") && o.Role == router.RoleNormal
-	o.RejectUndelivered = e.Bool("rejectUndelivered") && o.Role == router.RoleNormal
+	o.Undelivered = undeliveredOf(e)
 	o.PolicyVhost = e.Str("policyVhost")
 	if urls := e.Str("failoverUrls"); urls != "" {
 		list, err := failoverList(urls)
@@ -86,6 +87,23 @@ func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 		o.Failover = list
 	}
 	return o, nil
+}
+
+// servesApplications reports whether a listener's role says that its peers are applications.
+func servesApplications(listener *config.Entity) bool {
+	return listener.Str("role") == "normal" || listener.Str("role") == "broker"
+}
+
+// undeliveredOf returns a listener's setting rejectUndelivered.
+func undeliveredOf(listener *config.Entity) clientrule.Undelivered {
+	switch {
+	case !servesApplications(listener):
+	case !listener.Has("rejectUndelivered"):
+		return clientrule.RejectUnlessReported
+	case listener.Bool("rejectUndelivered"):
+		return clientrule.RejectForAll
+	}
+	return clientrule.RejectForNone
 }
 
 // handshakeTimeout returns the time allowed from accept to the peer's open (CFG L11, L13).

@@ -55,9 +55,9 @@ func TestExchangeWaitsForEmbeddedQueues(t *testing.T) {
 			"rejects":        "resource-limit-exceeded",
 			"rejects.roomy":  "resource-limit-exceeded",
 			"inner":          "resource-limit-exceeded",
-			"releases":       "Released",
-			"releases.roomy": "Modified",
-			"releases.plain": "Modified",
+			"releases":       "qd:released",
+			"releases.roomy": "qd:modified",
+			"releases.plain": "qd:modified",
 		} {
 			if got := send(subject, size); !strings.Contains(got, want) {
 				t.Errorf("%d bytes to %s: got %s, want %s", size, subject, got, want)

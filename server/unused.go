@@ -33,7 +33,7 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 	}
 	role := e.Str("role")
 	onRole := "on connections of role " + role
-	warn(e.Type.Name == "listener" && role != "normal" && e.Bool("rejectUndelivered"), "rejectUndelivered", onRole)
+	warn(e.Type.Name == "listener" && !servesApplications(e) && e.Bool("rejectUndelivered"), "rejectUndelivered", onRole)
 	mayHoldStreams := role == "normal" || role == "route-container"
 	warn(e.Type.Name == "listener" && !mayHoldStreams && e.Bool("streamMessages"), "streamMessages", onRole)
 	warn(role != "inter-router" && role != "edge" && e.Bool("refuseCompression"), "refuseCompression", onRole)

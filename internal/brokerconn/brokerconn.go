@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/departure"
 	"qdrouter/internal/intercept"
 	"qdrouter/internal/queuelink"
@@ -41,6 +42,9 @@ type Supervisor interface {
 	Intercept(*amqp.Conn, intercept.Host) *ratelimit.Limiter
 	// Admitted is called after Intercept. It returns the address space of the client's tenant.
 	Admitted(Conn) address.Space
+	// Undelivered returns which senders of an admitted client get a rejection instead of released
+	// or modified.
+	Undelivered() clientrule.Undelivered
 	// QuotaUser returns the name under which the broker keeps the quotas of an admitted client.
 	QuotaUser() string
 	// Restricted reports whether an admitted client is subject to a policy or belongs to a tenant.

@@ -46,11 +46,3 @@ func TestFirstCauseStays(t *testing.T) {
 		}
 	}
 }
-
-func TestTraitsGoByTheProduct(t *testing.T) {
-	for product, want := range map[any]Traits{"QpidJMS": {true, true, true, true, true, true, true, true}, "qpid-cpp": {}, 7: {}, nil: {}} {
-		if got := TraitsOf(amqp.Map{{Key: amqp.Symbol("product"), Value: product}}); got != want {
-			t.Errorf("%v: got %+v, want %+v", product, got, want)
-		}
-	}
-}

@@ -29,10 +29,11 @@ import (
 // from the first link to a coordinator on. The connection's lock guards it.
 type Gate struct {
 	intercept.Next
-	conn   *amqp.Conn
-	host   intercept.Host
-	rateOf func(*amqp.Link) string // names the rate limit of a link, or returns ""
-	manner manner
+	conn     *amqp.Conn
+	host     intercept.Host
+	rateOf   func(*amqp.Link) string // names the rate limit of a link, or returns ""
+	manner   manner
+	released amqp.Raw // the outcome released, or the rejection that this client gets instead
 
 	senders      map[*amqp.Link]*sender
 	coordinators map[*amqp.Link]*coordinator
@@ -76,13 +77,13 @@ type coordinator struct {
 // Start installs a gate on the connection of first, its first link to a coordinator. It returns nil
 // if the client waits for credit, and so needs no gate. The connection's reader calls it when first
 // attaches.
-func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rateOf func(*amqp.Link) string) *Gate {
+func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, undelivered clientrule.Undelivered, rateOf func(*amqp.Link) string) *Gate {
 	if traits.WaitsForCredit {
 		return nil
 	}
 	c := first.Session.Conn
 	g := &Gate{
-		conn: c, host: host, rateOf: rateOf, parking: map[*sender]bool{},
+		conn: c, host: host, rateOf: rateOf, released: amqp.StateReleased, parking: map[*sender]bool{},
 		senders: map[*amqp.Link]*sender{}, coordinators: map[*amqp.Link]*coordinator{first: {}},
 	}
 	c.Sessions(func(s *amqp.Session) {
@@ -92,8 +93,11 @@ func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rate
 			}
 		})
 	})
-	if clientrule.AnswersBarrier(c.Remote) {
+	if traits.AnswersBarrier {
 		g.manner = untried
+	}
+	if undelivered.Rejects(traits, false) {
+		g.released = clientrule.Rejection(g.released)
 	}
 	g.Handler, c.NoteIdle = c.Intercept(g), g.noteIdle
 	c.NoteLimit = func(l *amqp.Link, count amqp.Serial, bounded bool) {

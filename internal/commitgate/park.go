@@ -135,7 +135,7 @@ func (g *Gate) releaseParked(s *sender) (released bool) {
 		return false
 	}
 	for _, m := range s.parked.messages {
-		l.Session.Dispose(amqp.RoleReceiver, m.id, m.id, true, amqp.StateReleased)
+		l.Session.Dispose(amqp.RoleReceiver, m.id, m.id, true, g.released)
 	}
 	g.conn.Prepare()
 	owner.RefundParked() // unpark refunds nothing for a link that is ending

@@ -231,7 +231,7 @@ func (d *Departure) enter(p Peer) {
 			p.Transactions.rejectHeld()
 		}
 		d.Closed()
-		if d.Reason == "" && !p.IsRouter && p.Traits.LeavesWithoutClose(p.Conn.Remote) {
+		if d.Reason == "" && !p.IsRouter && p.Traits.LeavesWithoutClose() {
 			p.Conn.Mute()
 		} else {
 			p.Conn.Dismiss(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: cmp.Or(d.Reason, d.Farewell)})

@@ -26,7 +26,7 @@ type Options struct {
 	// Connect opens the connection that carries TLS and SASL; nil means TCP to the URL's host.
 	Connect func(context.Context) (net.Conn, error)
 
-	Product string // the "product" connection property; "" omits it
+	Product string // the "product" connection property; "" = defaultProduct
 
 	// TLS, used when the URL's scheme is amqps. Files are in PEM format.
 	Certificate    string // file with the client's certificate, "" for none

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -75,14 +76,15 @@ const (
 	readSize     = 2 * maxFrameSize // bytes per read; any frame fits
 )
 
+// defaultProduct names this client in its open. A router sends the outcomes released and modified
+// only to the products that package clientrule knows (RT F54a).
+const defaultProduct = "qdrouter client"
+
 // newWire opens a connection over rw, on which protocol headers have been exchanged, begins a session, and starts the read and
 // write goroutines. awaitOpen waits for the router's replies. tokens may be nil.
 func newWire(rw io.ReadWriteCloser, containerID, hostname, product string, tokens *bearer.Source) *wire {
 	w := &wire{rw: rw, outcomes: map[amqp.Serial]amqp.Raw{}, wake: make(chan struct{}, 1), renewal: renewal{source: tokens}}
-	var properties amqp.Raw
-	if product != "" {
-		properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: product}})
-	}
+	properties := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: cmp.Or(product, defaultProduct)}})
 	w.conn = amqp.NewConn(amqp.ConnConfig{
 		Properties:    properties,
 		ContainerID:   containerID,

@@ -88,8 +88,13 @@ func interruptMessages(a *app, to *history.Destination) {
 }
 
 func rejection(condition amqp.Symbol) history.Result {
-	if condition == "qd:send-in-doubt" {
+	switch condition {
+	case "qd:send-in-doubt":
 		return history.InDoubt
+	case "qd:released":
+		return history.Released
+	case "qd:modified":
+		return history.Modified
 	}
 	return history.Rejected
 }

@@ -305,10 +305,12 @@ func (p *Peer) ExpectClose(condition amqp.Symbol, description string) {
 	p.ExpectEOF()
 }
 
-// Open exchanges protocol headers and open frames, and returns the router's open.
+// Open exchanges protocol headers and open frames, and returns the router's open. The peer names
+// itself as one of our own programs, which get every outcome as it is (RT F54a).
 func (p *Peer) Open() *amqp.Open {
 	p.T.Helper()
-	return p.OpenWith(&amqp.Open{ContainerID: "raw"})
+	product := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: "qdrouter client"}})
+	return p.OpenWith(&amqp.Open{ContainerID: "raw", Properties: product})
 }
 
 // OpenWith is [Peer.Open] with the given open frame.

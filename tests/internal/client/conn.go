@@ -4,6 +4,7 @@ package client
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -94,9 +95,20 @@ func AsQpidJMS(o *amqp.Open) {
 }
 
 // AsProton makes the client look like Proton, and answer a session that the peer begins and ends as that library does.
-func AsProton(o *amqp.Open) { o.ChannelMax = amqp.Some[uint16](protonChannelMax) }
+func AsProton(o *amqp.Open) {
+	o.ChannelMax = amqp.Some[uint16](protonChannelMax)
+	if bytes.Equal(o.Properties, ownProduct) {
+		o.Properties = nil
+	}
+}
 
 const protonChannelMax = 32767
+
+// AsUnknown makes the client look like a library that the router does not recognize.
+func AsUnknown(o *amqp.Open) { o.Properties = nil }
+
+// ownProduct makes the client one of our own programs, which get every outcome as it is (RT F54a).
+var ownProduct = amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: "qdrouter client"}}))
 
 // barrierChannel is the channel of that answer.
 const barrierChannel = 1000
@@ -111,7 +123,7 @@ func OpenConn(t testing.TB, socket net.Conn, container string, options ...func(*
 	}
 	c.output = append(c.output, amqp.HeaderAMQP[:]...)
 	open := &amqp.Open{
-		ContainerID: c.Container, MaxFrameSize: amqp.Some[uint32](MaxFrameSize),
+		ContainerID: c.Container, MaxFrameSize: amqp.Some[uint32](MaxFrameSize), Properties: ownProduct,
 		DesiredCapabilities: Symbols("DELAYED_DELIVERY", "SHARED-SUBS"), // as Qpid JMS does
 	}
 	if container == QpidJMS {

@@ -42,7 +42,11 @@ func (c *Conn) SessionWithWindow(frames uint32) *Session {
 	c.Do(func() {
 		s.Channel = uint16(len(c.sessions))
 		c.sessions = append(c.sessions, s)
-		c.Write(s.Channel, &amqp.Begin{IncomingWindow: frames, OutgoingWindow: WideWindow})
+		begin := &amqp.Begin{IncomingWindow: frames, OutgoingWindow: WideWindow}
+		if c.AnswersBegin {
+			begin.OutgoingWindow = amqp.UnlimitedWindow // Proton's, by which the router recognizes it
+		}
+		c.Write(s.Channel, begin)
 	})
 	c.Await("the peer's begin", func() bool { return s.begun })
 	return s

@@ -34,7 +34,7 @@ func (g *GoClient) Must(err error) {
 func (g *GoClient) options() *amqp.ConnOptions {
 	g.T.Helper()
 	if !strings.HasPrefix(g.URL, "amqps:") {
-		return nil
+		return &amqp.ConnOptions{}
 	}
 	folder := os.Getenv("TLS_FILES")
 	text, err := os.ReadFile(folder + "/ca.pem")
@@ -52,7 +52,9 @@ func (g *GoClient) options() *amqp.ConnOptions {
 // Session opens a connection, which closes with the test, and a session on it.
 func (g *GoClient) Session() *amqp.Session {
 	g.T.Helper()
-	conn, err := amqp.Dial(g.Ctx, g.URL, g.options())
+	options := g.options()
+	options.Properties = map[string]any{"product": "qdrouter client"} // our own programs get every outcome as it is (RT F54a)
+	conn, err := amqp.Dial(g.Ctx, g.URL, options)
 	g.Must(err)
 	g.T.Cleanup(func() { conn.Close() })
 	session, err := conn.NewSession(g.Ctx, nil)

@@ -137,25 +137,6 @@ func TestSenderGetsTheReleaseOfAFullQueue(t *testing.T) {
 	})
 }
 
-func TestListenerRejectsUndeliveredMessages(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t)
-		port := r.Listen(Attributes{"rejectUndelivered": "yes"})
-		Start(r)
-		out := Dial(t, port).Session().Sender(Anonymous, "plain")
-		out.Send(Text("no consumer")).ExpectOutcome(amqp.CodeRejected)
-		in := r.Connect(t).Receiver("plain")
-		for want, state := range map[amqp.Symbol]amqp.Raw{"qd:released": amqp.StateReleased, "qd:modified": StateFailed} {
-			d := out.Send(Text("a"))
-			in.Fetch("a").Settle(state)
-			if got := d.ExpectOutcome(amqp.CodeRejected).Err.Condition; got != want {
-				t.Errorf("got %s, want %s", got, want)
-			}
-		}
-	})
-}
-
 // RT X3, X5a.
 func TestExchangeOfAClusterStoresEachMessageOnce(t *testing.T) {
 	t.Parallel()

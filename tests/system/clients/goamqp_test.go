@@ -381,7 +381,7 @@ func TestGoAMQPLearnsThatAnUnfinishedMessageIsReleased(t *testing.T) {
 		t.Error(err)
 	}
 	sending.Wait()
-	if _, isReleased := state.(*amqp.StateReleased); !isReleased {
-		t.Errorf("got %T and the error %v, want released", state, sendErr)
+	if rejected, ok := state.(*amqp.StateRejected); !ok || rejected.Error.Condition != "qd:released" {
+		t.Errorf("got %v and the error %v, want a rejection with qd:released", state, sendErr)
 	}
 }
