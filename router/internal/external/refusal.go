@@ -42,3 +42,14 @@ func RefusalIn(end *amqp.Error) *amqp.Error {
 	}
 	return &amqp.Error{Condition: amqp.Symbol(condition), Description: string(description)}
 }
+
+// MayFitElsewhere reports whether a message that a broker has rejected with the error why may be
+// accepted by another shard of its queue, because this one is full or unavailable. why may be nil:
+// RabbitMQ gives no error before 4.3, and from then on a reason in the error's info.
+func MayFitElsewhere(why *amqp.Error) bool {
+	if why == nil || why.Condition == amqp.ErrCondResourceLimitExceeded {
+		return true
+	}
+	reason, _ := queuelink.Lookup(why.Info, "reason").Text()
+	return string(reason) == "unavailable"
+}

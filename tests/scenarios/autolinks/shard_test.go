@@ -56,9 +56,11 @@ func TestSenderPassesOverAShard(t *testing.T) {
 		"no credit": set(standin.Settings{Blocks: true}),
 		"rejects":   set(standin.Settings{Outcome: StateRejected}),
 		"at limit":  set(standin.Settings{Outcome: amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded})}),
-		"refuses":   set(standin.Settings{Refusal: errNoQueue}),
-		"offline":   func(_ *network, b *standin.Broker) { b.Kill() },
-		"paused":    func(n *network, b *standin.Broker) { n.Network.Block(simnet.Around(b.Name)) },
+		"unavailable": set(standin.Settings{Outcome: amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, // as RabbitMQ 4.3 does
+			Info: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("reason"), Value: amqp.Symbol("unavailable")}})})}),
+		"refuses": set(standin.Settings{Refusal: errNoQueue}),
+		"offline": func(_ *network, b *standin.Broker) { b.Kill() },
+		"paused":  func(n *network, b *standin.Broker) { n.Network.Block(simnet.Around(b.Name)) },
 	} {
 		for _, kind := range SenderKinds {
 			forWays(t, name+"/"+string(kind), ways, func(n *network) {
