@@ -25,6 +25,7 @@ type link struct {
 	position                    int   // of its latest copy
 	least                       int32 // see the package's selector
 	held                        map[uint32]*message
+	timedOut                    map[uint32]bool // see Settings.Timeout
 
 	// For a sender.
 	manages, takesRejection bool
@@ -33,7 +34,7 @@ type link struct {
 }
 
 func (s *session) attach(a *amqp.Attach) {
-	l := &link{session: s, handle: a.Handle, consumes: a.Role == amqp.RoleReceiver, held: map[uint32]*message{}}
+	l := &link{session: s, handle: a.Handle, consumes: a.Role == amqp.RoleReceiver, held: map[uint32]*message{}, timedOut: map[uint32]bool{}}
 	s.links[a.Handle] = l
 	answer := &amqp.Attach{Name: a.Name, Handle: a.Handle, Source: a.Source, Target: a.Target, SndSettleMode: a.SndSettleMode, RcvSettleMode: a.RcvSettleMode}
 	var refusal *amqp.Error
@@ -204,7 +205,7 @@ func (l *link) refuseMessage() {
 func (l *link) wants(m *message) bool {
 	value, _ := m.ApplicationProperties.Get("n")
 	n, _ := value.(int32)
-	return m.position > l.position && n >= l.least
+	return m.position > l.position && n >= l.least && len(l.timedOut) == 0
 }
 
 func (l *link) deliver(m *message) {
@@ -217,6 +218,9 @@ func (l *link) deliver(m *message) {
 	}
 	if l.node.Lock > 0 {
 		time.AfterFunc(l.node.Lock, func() { l.broker.do(func() { l.settle(id, nil) }) })
+	}
+	if l.node.Timeout > 0 {
+		time.AfterFunc(l.node.Timeout, func() { l.broker.do(func() { l.timeOut(id) }) })
 	}
 	if m.returns > 0 {
 		marked.Header = &amqp.Header{Durable: true, DeliveryCount: uint32(m.returns)}
@@ -231,7 +235,16 @@ func (l *link) deliver(m *message) {
 	}
 }
 
+func (l *link) timeOut(id uint32) {
+	if l.held[id] != nil && !l.ended {
+		l.settle(id, nil)
+		l.timedOut[id] = true
+		l.send(&amqp.Disposition{Role: amqp.RoleSender, First: id, State: amqp.StateReleased})
+	}
+}
+
 func (l *link) settle(id uint32, outcome amqp.Raw) {
+	delete(l.timedOut, id)
 	if m := l.held[id]; m != nil {
 		delete(l.held, id)
 		l.node.settle(m, outcome)

@@ -46,6 +46,7 @@ type Settings struct {
 	DeniesBrowsers bool          // the login lacks the right to browse
 	DeliveryLimit  int           // a message that returns more often, for any reason, is dropped
 	Lock           time.Duration // an unsettled message returns after this time
+	Timeout        time.Duration // like Lock, but the consumer is told, and gets nothing until it has settled the message, as at RabbitMQ 4.3
 	MaxConsumers   int
 	MaxMessageSize uint64        // stated to senders
 	Blocks         bool          // senders get no more credit, as at a full address of Artemis

@@ -287,3 +287,21 @@ func TestRetiredWaypointBecomesAnOrdinaryAddress(t *testing.T) {
 		}
 	})
 }
+
+// RT F71a. One consumer keeps a message beyond the broker's timeout, while others wait in the routers.
+func TestMessagesThatTheBrokerTakesBackAreNotDeliveredTwice(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", phasedWays, func(n *network) {
+		b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ, Defaults: standin.Settings{Timeout: time.Minute}})
+		n.far.LinkTo(b, jobs, Attributes{"mode": "shared"})
+		n.start()
+		consumer := n.receiver()
+		b.Put(jobs, Numbered(10)...)
+		consumer.Fetch("0")
+		time.Sleep(90 * time.Second)
+		consumer.AcceptAll()
+		time.Sleep(10 * time.Second)
+		n.expect("consumed", Bodies(consumer.Unread()), Numbers(0, 10))
+		n.expect("messages at the broker", len(b.Stats(jobs).Ready)+b.Stats(jobs).Held, 0)
+	})
+}
