@@ -39,6 +39,8 @@ class Sender(MessagingHandler):
 
     def on_settled(self, event):
         print("message", event.delivery.tag, "was", str(event.delivery.remote_state).lower())
+        if event.delivery.remote_state != event.delivery.ACCEPTED:
+            sys.exit("the message may not have arrived: send it again")
         self.decided += 1
         if self.decided == self.count:
             event.connection.close()

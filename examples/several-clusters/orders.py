@@ -3,7 +3,7 @@
 
 import sys
 
-from proton import Message, Url
+from proton import Delivery, Message, Url
 from proton.utils import BlockingConnection
 
 url, number = Url(sys.argv[1]), sys.argv[2]
@@ -11,6 +11,7 @@ connection = BlockingConnection(url)
 sender = connection.create_sender(url.path)
 for i in range(30):
     customer = f"customer-{i + 1}"
-    sender.send(Message(body=f"{customer} order {number}", group_id=customer, durable=True))  # raises unless it is accepted
+    order = Message(body=f"{customer} order {number}", group_id=customer, durable=True)
+    sender.send(order, error_states=[Delivery.REJECTED, Delivery.RELEASED, Delivery.MODIFIED])
 connection.close()
 print(f"order {number} of 30 customers confirmed")

@@ -1,4 +1,4 @@
-// Sender sends messages to an address and prints the outcome of each.
+// Sender sends messages to an address and fails at the first that is not accepted.
 //
 //	go run ./examples/go/sender [-url amqp://127.0.0.1:5672] [-address hello] [-count 1]
 package main
@@ -64,11 +64,10 @@ func send(ctx context.Context, url, address string, count int) error {
 		if err != nil {
 			return err
 		}
-		if _, accepted := outcome.(*amqp.StateAccepted); accepted {
-			fmt.Printf("message %d was accepted\n", i+1)
-		} else {
-			fmt.Printf("message %d was not accepted: %+v\n", i+1, outcome)
+		if _, accepted := outcome.(*amqp.StateAccepted); !accepted {
+			return fmt.Errorf("message %d was not accepted: %+v", i+1, outcome)
 		}
+		fmt.Printf("message %d was accepted\n", i+1)
 	}
 	return nil
 }
