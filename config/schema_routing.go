@@ -65,6 +65,8 @@ var routingTypes = []EntityType{
 			{Name: "subscriptionNames", Type: Enum, Enum: []string{"edge", "client"}, Wire: "string", Default: "edge", Create: true, New: true,
 				Description: "how the broker's router names a new durable subscription of an edge router's client. edge: by link name, client id " +
 					"and edge router; client: by link name and client id, so that the client can move to another router"},
+			{Name: "subscriptionOwners", Type: Map, Wire: "map", Nullable: true, New: true,
+				Description: "with direction out: for each broker that a connector has reached, the container id under which it keeps this router's durable subscriptions"},
 		},
 	},
 	{
@@ -99,7 +101,7 @@ var routingTypes = []EntityType{
 			{Name: "capability", Type: Enum, Enum: []string{"queue", "topic"}, Wire: "string", Nullable: true, Create: true, New: true,
 				Description: "kind of node to ask the broker for, as a terminus capability. If not set, a waypoint that is not multicast gets a queue at Artemis"},
 			{Name: "durable", Type: Boolean, Wire: "boolean", Create: true, New: true,
-				Description: "whether to ask for a durable terminus, with which RabbitMQ creates a durable queue for /queue/NAME. " +
+				Description: "whether to ask for a durable terminus, with which RabbitMQ creates a durable queue for /queue/NAME, an address that 4.3 refuses by default. " +
 					"If not set, a waypoint's new queue is durable at RabbitMQ 4. With direction in, yes needs capability queue"},
 			{Name: "mode", Type: Enum, Enum: []string{"auto", "queue", "shared"}, Wire: "string", Default: "auto", Create: true, New: true,
 				Description: "whether each client of a waypoint gets its own link to the broker. auto: for the queues of tested brokers; " +

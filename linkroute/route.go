@@ -42,6 +42,10 @@ type LinkRoute struct {
 	Embedded bool // the route leads to an embedded broker, and ignores external containers of the same id
 
 	Active bool // a connection to its container is open
+
+	// SubscriptionOwners has, by connected broker, the container id under which that broker keeps
+	// the durable subscriptions of a route for receivers.
+	SubscriptionOwners map[string]string
 }
 
 // LinkRoutes are the link routes of one router, and those that it has learned from other routers.
@@ -279,6 +283,18 @@ func rows(routes []*linkRoute) []LinkRoute {
 func (lr *linkRoute) row() LinkRoute {
 	row := lr.LinkRoute
 	row.Active = len(lr.conns) > 0
+	row.SubscriptionOwners = nil
+	if d, _ := parseDirection(lr.Direction); d == in {
+		return row
+	}
+	for _, c := range lr.conns {
+		if broker, id := c.SubscriptionOwner(); broker != "" {
+			if row.SubscriptionOwners == nil {
+				row.SubscriptionOwners = map[string]string{}
+			}
+			row.SubscriptionOwners[broker] = id
+		}
+	}
 	return row
 }
 

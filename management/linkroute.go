@@ -1,6 +1,8 @@
 package management
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 
 	"qdrouter/amqp"
@@ -38,6 +40,16 @@ var linkRouteColumns = columns[linkroute.LinkRoute]{
 			return "client"
 		}
 		return "edge"
+	},
+	"subscriptionOwners": func(l *linkroute.LinkRoute) any {
+		if len(l.SubscriptionOwners) == 0 {
+			return nil
+		}
+		var owners amqp.Map
+		for _, broker := range slices.Sorted(maps.Keys(l.SubscriptionOwners)) {
+			owners = append(owners, amqp.MapEntry{Key: broker, Value: l.SubscriptionOwners[broker]})
+		}
+		return owners
 	},
 	"operStatus": func(l *linkroute.LinkRoute) any {
 		if l.Active {

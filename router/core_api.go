@@ -101,6 +101,17 @@ func (c *Conn) Label() string {
 // ContainerID returns the container id from the peer's open frame.
 func (c *Conn) ContainerID() string { return c.remote.Load().container }
 
+// SubscriptionOwner returns the container id under which the peer of a connector keeps the router's
+// durable subscriptions, and a name of that broker which is equal at all routers that reach it
+// (RT L40a). Both are "" for any other connection, and for a broker without such subscriptions.
+func (c *Conn) SubscriptionOwner() (broker, containerID string) {
+	endpoint := c.brokerEndpoint()
+	if endpoint == "" || c.Embedded() || c.product().LacksSubscriptions {
+		return "", ""
+	}
+	return c.ContainerID() + " " + endpoint, cmp.Or(c.opts.ContainerID, c.r.opts.ID)
+}
+
 // Embedded reports whether the peer is a broker of this process.
 func (c *Conn) Embedded() bool { return c.opts.Broker != "" }
 

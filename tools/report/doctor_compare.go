@@ -6,7 +6,8 @@ import (
 	"qdrouter/management/client/compare"
 )
 
-// compareRouters reports what no router can see alone: copied stores, and members of a cluster that admit different clients.
+// compareRouters reports what no router can see alone: copied stores, split durable subscriptions, and members of a
+// cluster that admit different clients.
 func (x *healthCheck) compareRouters() {
 	x.run(func() string {
 		var stores []compare.Store
@@ -17,6 +18,16 @@ func (x *healthCheck) compareRouters() {
 		x.applies = compared
 		x.addCompared(found)
 		return "store ids are unique"
+	})
+	x.run(func() string {
+		var owners []compare.Owner
+		for _, s := range x.net.routers {
+			owners = append(owners, s.subscriptionOwners...)
+		}
+		found, compared := compare.SubscriptionOwners(owners)
+		x.applies = compared
+		x.addCompared(found)
+		return "routers in front of one broker share its durable subscriptions"
 	})
 	x.run(func() string {
 		members := slices.DeleteFunc(slices.Clone(x.net.routers), func(s *routerState) bool { return s.clusters.Len() == 0 })

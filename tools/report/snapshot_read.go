@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"qdrouter/internal/relevance"
+	"qdrouter/management/client/compare"
 )
 
 // A routerAnswer is what one router contributes to a snapshot. Its tables are incomplete if err is set.
@@ -55,6 +56,11 @@ func (a *routerAnswer) read(schemas *schemaCache, only string) {
 	a.brokers, a.clusters, a.members = query("broker"), query("brokerCluster"), query("brokerMember")
 	a.sections = query("router.config.address")
 	a.autoLinks = query("router.config.autoLink", "name", "address", "direction", "containerId", "privateLinks")
+	if only == "" && a.err == nil && a.self.first().number("linkRouteCount") > 0 && a.problemRows.has("severity") { // 1.19 lacks the attribute
+		if routes := query("router.config.linkRoute", compare.LinkRouteAttributes...); a.err == nil {
+			a.subscriptionOwners = compare.OwnersOf(a.router, routes.Table)
+		}
+	}
 	a.sources = query("replicationSource")
 	a.queues, a.topics, a.subscriptions = query("queue"), query("topic"), query("subscription")
 	templates, topicTemplates := query("queueTemplate"), query("topicTemplate")

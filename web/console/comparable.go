@@ -22,18 +22,21 @@ type routerSettings struct {
 	tables      storageTables
 	sections    *compare.Sections // nil until they have been read, and for a tenant
 	autoLinks   []compare.AutoLink
+	owners      []compare.Owner
 	readAt      time.Time
 	pollsToSkip int
 	serial      int64 // of the shared file
 }
 
 // querySettings returns a router's settings for the poll t: those of the previous poll, unless they
-// are due to be read. Only a member of a cluster is asked for its policy, and only a router with
-// a waypoint for its autolinks.
+// are due to be read. Only a member of a cluster is asked for its policy, only a router with
+// a waypoint for its autolinks, and only one with link routes for those.
 func querySettings(ctx context.Context, r *polledRouter, t *tables, now time.Time) (routerSettings, error) {
-	s, serial, defaultDistribution, isEdge := r.settings, int64(0), "", false
+	s, serial, defaultDistribution := r.settings, int64(0), ""
+	isEdge, hasLinkRoutes := false, false
 	forEachRecord(t.router, func(self record) {
-		serial, defaultDistribution, isEdge = self.number("sharedSerial"), self.text("defaultDistribution"), self.text("mode") == "edge"
+		serial, defaultDistribution = self.number("sharedSerial"), self.text("defaultDistribution")
+		isEdge, hasLinkRoutes = self.text("mode") == "edge", self.number("linkRouteCount") > 0
 	})
 	if s.sections != nil && s.serial == serial && (s.pollsToSkip > 0 || now.Sub(s.readAt) < settingsPeriod) {
 		s.pollsToSkip--
@@ -44,11 +47,15 @@ func querySettings(ctx context.Context, r *polledRouter, t *tables, now time.Tim
 	if t.storage.has("brokerCluster") {
 		names = append(names, "policy", "vhost")
 	}
+	if hasLinkRoutes {
+		names = append(names, "router.config.linkRoute")
+	}
 	for _, name := range names {
 		if _, err := s.tables.query(ctx, r.agent, name, r.unsupported); err != nil {
 			return s, err
 		}
 	}
+	s.owners = compare.OwnersOf(r.id, s.tables["router.config.linkRoute"])
 	s.sections = compare.NewSections(r.id, defaultDistribution, isEdge, s.tables["router.config.address"])
 	if s.sections.HasWaypoint() {
 		if _, err := s.tables.query(ctx, r.agent, "router.config.autoLink", r.unsupported); err != nil {

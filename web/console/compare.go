@@ -18,17 +18,20 @@ func (n *network) compareRouters(all map[string]*polledRouter) {
 	}
 	var (
 		stores   []compare.Store
+		owners   []compare.Owner
 		clusters compare.Clusters
 		found    []compare.Finding
 	)
 	for _, r := range routers {
 		stores = append(stores, r.stores...)
+		owners = append(owners, r.settings.owners...)
 		if r.member != nil {
 			found = append(found, clusters.Add(r.member)...)
 		}
 	}
 	copied, _ := compare.StoreIDs(stores)
-	n.addFindings(slices.Concat(copied, found, n.compareAddresses(routers), n.compareForwardTargets(all)))
+	split, _ := compare.SubscriptionOwners(owners)
+	n.addFindings(slices.Concat(copied, split, found, n.compareAddresses(routers), n.compareForwardTargets(all)))
 }
 
 // compareAddresses returns the disagreements about addresses and their sections, and notes the

@@ -74,7 +74,11 @@ func TestViewHasWhatDoctorFinds(t *testing.T) {
 		return fmt.Sprintf(`"broker": [{"name": "b", "storeId": "s"}], "brokerCluster": [{"name": "c", "broker": "b", "clusterID": "c", "usersDigest": %q}],
 			"vhost": [{"hostname": %q}]`, users, vhost)
 	}
+	route := func(match, broker, containerID string) string {
+		return fmt.Sprintf(`"router": [{"linkRouteCount": 1}], "router.config.linkRoute": [{%s, "subscriptionOwners": {%q: %q}}]`, match, broker, containerID)
+	}
 	const (
+		news      = `"prefix": "news"`
 		multicast = `"router.config.address": [{"prefix": "q", "distribution": "multicast"}]`
 		waypoint  = `"router.config.address": [{"prefix": "q", "ingressPhase": 0, "egressPhase": 1}], `
 		store     = `"broker": [{"name": "b", "storeId": "s"}]`
@@ -87,6 +91,10 @@ func TestViewHasWhatDoctorFinds(t *testing.T) {
 		{waypoint + receiver("M1q", "balanced"), receiver("M0q", "balanced"), "critical .* router B has no address section .*app.* bypasses the broker; page q critical"},
 		{waypoint + receiver("M1q", "balanced"), waypoint + `"router.config.autoLink": [{"address": "q", "direction": "out"}]`, "warning Consumer .* gets nothing .*; page q warning"},
 		{link("M0q", "in", "1", `, "peer": "7"`), receiver("M0q", "balanced"), "warning Client .* bypasses the broker .*; page q warning"},
+		{route(news, "x", "A"), route(news, "x", "A"), ""},
+		{route(news, "x", "A"), route(news, "y", "B"), ""},
+		{route(news, "x", "A"), route(`"prefix": "sport"`, "x", "B"), ""},
+		{route(news, "x", "A"), route(`"pattern": "news.#"`, "x", "B"), "critical Routers A and B .* different container ids, A and B.*"},
 		{store, store, "critical Brokers b of router A and b of router B have the same store id.*"},
 		{member("u", "v"), member("u", "w"), `warning .* differ in their policy \(vhost v\).*`},
 		{member("u", "v"), member("x", "v"), "warning .* have different users.*"},

@@ -504,7 +504,7 @@ type tables struct {
 // wantedColumns are the attributes to query, by entity type. If a router rejects them, queryTables requests all attributes
 // instead.
 var wantedColumns = map[string][]string{
-	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount",
+	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount", "linkRouteCount",
 		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures", "sharedSerial", "sharedError", "defaultDistribution"},
 	"connection": {"identity", "container", "host", "user", "role", "dir", "active", "sasl", "isEncrypted", "sslProto", "uptimeSeconds", "lastDlvSeconds", "properties",
 		"slowedBy", "tokenSecondsLeft", "roundTripMicroseconds", "sentBytesPerSecond", "receivedBytesPerSecond", "queueingDelayMicroseconds", "saturated"},
@@ -518,10 +518,11 @@ var wantedColumns = map[string][]string{
 		"deadLettersWaiting", "maxCount", "site"},
 	"subscription": {"identity", "topic", "queue", "clientId", "subscriptionName", "selector", "durable", "shared", "consumerCount", "msgDepth", "idleSeconds"},
 
-	"router.config.address":  compare.SectionAttributes,
-	"router.config.autoLink": compare.AutoLinkAttributes,
-	"policy":                 compare.PolicyAttributes,
-	"vhost":                  compare.VhostAttributes,
+	"router.config.address":   compare.SectionAttributes,
+	"router.config.autoLink":  compare.AutoLinkAttributes,
+	"router.config.linkRoute": compare.LinkRouteAttributes,
+	"policy":                  compare.PolicyAttributes,
+	"vhost":                   compare.VhostAttributes,
 }
 
 // usedColumns filter rows, by entity type, to those in use at the polled router. Without the filter every router would return all

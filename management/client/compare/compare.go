@@ -1,5 +1,6 @@
 // Package compare finds the faults that no router can see alone: routers that disagree about an
-// address, copied stores, and members of a cluster that admit different clients (MG 18).
+// address, copied stores, routers that split a broker's durable subscriptions, and members of a
+// cluster that admit different clients (MG 18).
 //
 // qdstat and the web console query the routers in their own ways, and pass the answers to this
 // package, so that both reach the same conclusions in the same words. Both also ask it which routers
@@ -29,13 +30,14 @@ type Kind string
 
 // The kinds of findings.
 const (
-	AddressDiffers  Kind = "address-differs"
-	AutoLinkMissing Kind = "autolink-missing"
-	RouteBypassed   Kind = "link-route-bypassed"
-	SharedName      Kind = "forward-shards"
-	StoreCopied     Kind = "store-copied"
-	PolicyDiffers   Kind = "policy-differs"
-	UsersDiffer     Kind = "users-differ"
+	AddressDiffers     Kind = "address-differs"
+	AutoLinkMissing    Kind = "autolink-missing"
+	RouteBypassed      Kind = "link-route-bypassed"
+	SharedName         Kind = "forward-shards"
+	StoreCopied        Kind = "store-copied"
+	SubscriptionsSplit Kind = "subscriptions-split"
+	PolicyDiffers      Kind = "policy-differs"
+	UsersDiffer        Kind = "users-differ"
 )
 
 var remedies = map[Kind]string{
@@ -44,8 +46,10 @@ var remedies = map[Kind]string{
 	RouteBypassed:   "add that linkRoute, and let the client attach again",
 	SharedName:      "give each site's queues and topics their own names",
 	StoreCopied:     "stop the copy's clients, back it up with qdcluster --backup, and restore it with qdcluster store --restore",
-	PolicyDiffers:   "give every member the same policy and vhost sections",
-	UsersDiffer:     "give every member the same users file",
+	SubscriptionsSplit: "give both connectors the containerId that has the durable subscriptions. " +
+		"If both ids have some, first let the subscribers of the other id empty theirs and unsubscribe",
+	PolicyDiffers: "give every member the same policy and vhost sections",
+	UsersDiffer:   "give every member the same users file",
 }
 
 // Remedy returns advice without names, which is safe to paste beside a command.

@@ -16,6 +16,7 @@ type Product struct {
 	// FindsSubscriptions is set if the broker answers a receiver without a source by looking up its
 	// subscription, and keeps the subscription (RT L40).
 	FindsSubscriptions bool
+	LacksSubscriptions bool // the broker has no durable subscriptions, so the router's container id means nothing to it
 	RefusesBySession   bool // the broker refuses a link by ending the session (RT L39)
 	// StoresAborted is set if the broker stores the first part of an aborted delivery as a message,
 	// or stalls after the abort (RT L38).
@@ -62,7 +63,7 @@ const brokerJ = "qpid"
 var products = map[string]Product{
 	"apache-activemq-artemis": {IsBroker: true, TransactsByConnection: true,
 		FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
-	"RabbitMQ": {IsBroker: true, RoutesByCC: true, outcomesOnly: true, limitsAnnotations: true,
+	"RabbitMQ": {IsBroker: true, LacksSubscriptions: true, RoutesByCC: true, outcomesOnly: true, limitsAnnotations: true,
 		RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, RevokesLate: true, Inspection: ByManagement, since: 4, ignoresSource: true},
 	"ActiveMQ":        {IsBroker: true, StoresAborted: true, Inspection: ByPrefix, forgetsFailures: true},
 	brokerJ:           {IsBroker: true},
