@@ -115,7 +115,7 @@ func TestLinkRoutes(t *testing.T) {
 		}
 	}
 	heading, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=router.config.linkRoute"))
-	if len(rows) != 2 || len(heading) != 14 {
+	if len(rows) != 2 || len(heading) != 15 {
 		t.Errorf("%d rows of %q", len(rows), heading)
 	}
 	// A query of all types omits entities created by request, unless they are named and were created with the short type name.

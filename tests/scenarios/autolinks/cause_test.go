@@ -52,7 +52,7 @@ func TestAbandonedHandshakeIsNoDispatchRouter(t *testing.T) {
 		port := n.far.Listen(Attributes{"role": "inter-router"})
 		n.startWith(standin.Settings{}, nil)
 		n.receiver().Grant(1)
-		DialAs(n, port, "").Close()
+		DialAs(n, port, "", AsUnknown).Close()
 		rest()
 		n.far.Agent(n).Await("router.config.autoLink", "X.in", Attributes{"privateLinks": 1})
 	})

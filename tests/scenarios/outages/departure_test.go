@@ -320,7 +320,7 @@ func TestWhichLibrariesGetACloseFrame(t *testing.T) {
 			port := r.Listen(Attributes{"role": tt.role})
 			Start(r)
 			getsFrame := map[*Conn]bool{DialAs(t, port, "proton", AsProton): false, DialAs(t, port, QpidJMS, AsProton): true, Dial(t, port): true}
-			getsFrame[DialAs(t, port, "rhea", func(o *amqp.Open) { o.MaxFrameSize.Set = false })] = tt.name == "immediate stop"
+			getsFrame[DialAs(t, port, "rhea", AsUnknown, func(o *amqp.Open) { o.MaxFrameSize.Set = false })] = tt.name == "immediate stop"
 			time.Sleep(time.Second)
 			r.Process.Terminate(t)
 			time.Sleep(time.Second)
