@@ -157,6 +157,7 @@ type outTransfer struct {
 	copy          *deliveryCopy // tracks the unsettled delivery on the outgoing link; nil when settled
 	creditTo      creditHold    // the credit that this presettled copy holds until it has been sent
 	arrival       int64         // when the copy first had to wait, for fair queueing between routers
+	senderNumber  senderNumber  // the message's sender, if the copy goes to an address at another router; otherwise 0
 	format        uint32
 	arrivedAt     uint32 // second of arrival, on the router's clock
 	ingressRouter int32  // for a copy to a client, the index of its ingress router; 0 = this router

@@ -295,6 +295,7 @@ func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) 
 			m.id = amqp.Serial(t.DeliveryID.V)
 			m.settled = t.Settled.V || tracked
 			m.tracked = tracked
+			m.relayedSender = in.senderInTag(t)
 			m.format = t.MessageFormat.V
 			m.state = state
 			m.payload = payload
@@ -310,6 +311,7 @@ func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) 
 		}
 		p = c.reader.newPartial()
 		*p = partialDelivery{in: in, startedAt: c.reader.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag, tracked: tracked}
+		p.relayedSender = in.senderInTag(t)
 		in.beginPartial(p)
 	}
 	c.reader.handlePartialFrame(in, p, t, payload)

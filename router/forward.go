@@ -345,6 +345,9 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo creditHold, b *batch) {
 	case !m.in.control:
 		b.countsFor(a).transit++
 	}
+	if out.conn.opts.Role.OfRouters() {
+		o.senderNumber = m.senderNumber()
+	}
 	r.composeCopy(m, out, o, b)
 }
 

@@ -334,10 +334,20 @@ func (k *invariantCheck) checkOutLink(lc *lockedConn, out *outLink) {
 	if streams == 0 { // the chunks of a stream are charged apart from its entry
 		k.requireCount(l, "the charge for the queue", out.queuedBytes, charged)
 	}
+	for key, order := range lc.streams.orders {
+		for _, step := range order.steps {
+			if key.chosen == out && step.out != out {
+				load += step.queued
+			}
+			if step.out == out {
+				k.require(step.queued > 0 && step.queued <= queued, l, "a step of a sender's order must count queued deliveries")
+			}
+		}
+	}
 	if k.idle {
 		k.requireCount(l, "the load", int(out.load.Load()), load+k.pausedCopies[out])
 	}
-	if queued > 0 && streams == 0 && out.up && out.amqp.Credit() > 0 && k.idle {
+	if queued > 0 && streams == 0 && out.up && !out.awaitsEarlierMessages() && out.amqp.Credit() > 0 && k.idle {
 		k.require(out.awaitsFairTurn() || slices.Contains(lc.blockedLinks, out), l, "a queued delivery that has credit must wait for output space")
 	}
 }

@@ -31,16 +31,18 @@ const queuedOverhead = 256
 
 // A queuedDelivery is one delivery in the queue of an outgoing link.
 type queuedDelivery struct {
-	copy     *deliveryCopy // tracks the unsettled delivery; nil if settled
-	state    amqp.Raw
-	data     []byte          // the unsent rest of a complete message
-	pooled   *bufpool.Buffer // holds data, or nil
-	tag      []byte          // the delivery tag; nil = generate one
-	stream   *stream
-	span     *Span              // the tracing span; nil if the message is not traced
-	creditTo creditHold         // the credit that a presettled delivery holds until it leaves the queue
-	enlisted *enlistment        // the transaction in which the delivery is enlisted, on a routed link
-	command  *queuelink.Request // a declare or discharge on a routed link to a coordinator; otherwise nil
+	copy         *deliveryCopy // tracks the unsettled delivery; nil if settled
+	state        amqp.Raw
+	data         []byte          // the unsent rest of a complete message
+	pooled       *bufpool.Buffer // holds data, or nil
+	tag          []byte          // the delivery tag; nil = generate one
+	stream       *stream
+	span         *Span              // the tracing span; nil if the message is not traced
+	creditTo     creditHold         // the credit that a presettled delivery holds until it leaves the queue
+	enlisted     *enlistment        // the transaction in which the delivery is enlisted, on a routed link
+	command      *queuelink.Request // a declare or discharge on a routed link to a coordinator; otherwise nil
+	step         *orderStep         // the delivery's place in its sender's order across links, or nil
+	senderNumber senderNumber       // 0 unless the link leads to a router
 	// flow, address, place and priority are for fair queueing, on a connection to a router.
 	flow      flowKey
 	address   *addressEntry

@@ -126,6 +126,7 @@ func (in *inLink) heldBytes() int64 {
 // wait for it. The time for which the consumer itself is paused counts, so that clients that are
 // paused for each other continue.
 func (lc *lockedConn) hasStopped(out *outLink, now int64) bool {
+	out = out.linkAhead()
 	switch {
 	case out.closed || out.isHalted():
 		return true

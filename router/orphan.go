@@ -108,7 +108,7 @@ func (lc *lockedConn) dropUnsent(dc *deliveryCopy, b *batch) {
 	if s := it.stream; s != nil {
 		lc.discardStream(s, b)
 	}
-	lc.releaseQueued(out, it)
+	lc.releaseQueued(out, it, b)
 	out.queue.remove(it)
 	out.noteRemoved(true)
 	out.counts.Undelivered--

@@ -50,6 +50,10 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 // transmitWhole sends a copy of a complete message as far as flow control allows, and queues the
 // rest. It abandons the copy if the link has closed or there is no memory to queue it.
 func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
+	var step *orderStep
+	if len(lc.streams.orders) > 0 {
+		step = lc.followSender(o)
+	}
 	out := o.out
 	linkIsEnding := out.closed || (out.isRouted() && out.pair.pendingDetach != nil)
 	if linkIsEnding || lc.dead {
@@ -72,7 +76,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		}
 		tracked := o.creditTo.isSet() && o.mayTrack() && !lc.isSilent(b.now)
 		id := out.amqp.Send(&amqp.OutDelivery{
-			Tag: lc.nextTag(tracked), RawTag: lc.tagOnWire(out, tag), Format: o.format,
+			Tag: lc.nextTag(o.senderNumber, tracked), RawTag: lc.tagOnWire(out, tag), Format: o.format,
 			Settled: (o.settled && !tracked) || out.presettles, State: lc.boundary.TransferState(o.state),
 		}, o.parts[0], o.parts[1], o.parts[2])
 		if tracked {
@@ -102,6 +106,8 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	it.span = o.span
 	o.span = nil
 	it.own = o.own
+	it.senderNumber = o.senderNumber
+	step.add(&it)
 	lc.book(o, &it, b.now)
 	if o.tag != nil {
 		it.tag = slices.Clone(o.tag)
@@ -137,15 +143,22 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 func (out *outLink) awaitsAnswer() bool { return !out.up && (out.isRouted() || out.leadsToBroker()) }
 
 // isHalted reports whether the link must send nothing, whatever its credit.
-func (out *outLink) isHalted() bool { return out.interrupted || out.awaitsAnswer() }
+func (out *outLink) isHalted() bool {
+	return out.interrupted || out.awaitsAnswer() || out.awaitsEarlierMessages()
+}
 
-// nextTag generates a delivery tag, which is marked if the message is a tracked presettled one.
-func (lc *lockedConn) nextTag(tracked bool) uint64 {
+// nextTag generates a delivery tag. It has the number of the message's sender unless that is 0, and
+// is marked if the message is a tracked presettled one.
+func (lc *lockedConn) nextTag(sender senderNumber, tracked bool) uint64 {
 	lc.lastTag++
-	if tracked {
-		return lc.lastTag | trackedTag
+	tag := lc.lastTag
+	if sender != 0 {
+		tag = uint64(sender)<<senderTagShift | uint64(uint32(tag))
 	}
-	return lc.lastTag
+	if tracked {
+		return tag | trackedTag
+	}
+	return tag
 }
 
 // tagOnWire returns the tag with which a delivery is sent, or nil to generate one. The tags with
@@ -291,8 +304,11 @@ func (lc *lockedConn) chargeQueued(out *outLink, n int) {
 }
 
 // releaseQueued frees the memory charge, buffer and span of a delivery that leaves the queue for
-// any reason.
-func (lc *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
+// any reason, and its place in its sender's order.
+func (lc *lockedConn) releaseQueued(out *outLink, it *queuedDelivery, b *batch) {
+	if it.step != nil {
+		lc.leaveStep(it.step, b)
+	}
 	lc.chargeQueued(out, -it.charged)
 	it.pooled.Release()
 	it.pooled = nil
@@ -303,9 +319,9 @@ func (lc *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
 
 // popQueue removes the delivery at the head of a link's queue and frees its resources. A streaming
 // link may become idle.
-func (lc *lockedConn) popQueue(out *outLink) {
+func (lc *lockedConn) popQueue(out *outLink, b *batch) {
 	it := out.queue.at(0)
-	lc.releaseQueued(out, it)
+	lc.releaseQueued(out, it, b)
 	lc.delist(out, it.enlisted)
 	out.stall.noteDequeued(out.queuedBytes)
 	out.fair.noteSent(it)
@@ -346,7 +362,7 @@ func (lc *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queu
 			lc.discardStream(s, b)
 		}
 		n++
-		lc.releaseQueued(out, it)
+		lc.releaseQueued(out, it, b)
 		out.counts.Undelivered--
 		if it.settled {
 			out.counts.Presettled++
@@ -381,7 +397,7 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 		if !lc.sendHead(out, out.queue.at(0), b) {
 			break
 		}
-		lc.popQueue(out)
+		lc.popQueue(out, b)
 		if out.interrupted {
 			return
 		}
@@ -491,7 +507,7 @@ func (lc *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.O
 	if out.leadsToCoordinator() {
 		lc.prepareCommand(it.data, b)
 	}
-	od.Tag, od.RawTag = lc.nextTag(it.tracked), lc.tagOnWire(out, it.tag)
+	od.Tag, od.RawTag = lc.nextTag(it.senderNumber, it.tracked), lc.tagOnWire(out, it.tag)
 	id := out.amqp.Start(od)
 	if it.tracked {
 		chosen := out

@@ -123,7 +123,7 @@ var rejectTag = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 type routedLinkEvent struct {
 	kind linkEventKind
 	in   *inLink  // the link to update, for linkEventFlow, linkEventRefund, linkEventChoke, linkEventOffer
-	out  *outLink // the link whose sender has drained credit, for linkEventDrained
+	out  *outLink // the link whose sender has drained credit, for linkEventDrained; the streaming link, for linkEventFirstInOrder
 	n    uint32
 	ev   *event      // the event to pass to the core, for linkEventCore
 	via  *brokerLink // the broker link whose credit has changed, for linkEventOffer and linkEventOfferDrained
@@ -140,6 +140,8 @@ const (
 
 	linkEventOffer        // a broker link has a new credit limit
 	linkEventOfferDrained // the broker has drained n credit
+
+	linkEventFirstInOrder // a streaming link no longer waits for its sender's earlier messages
 )
 
 // addLinkEvent adds to the batch an event for the link half that is on c.
@@ -261,6 +263,11 @@ func (lc *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	case linkEventDrained:
 		w.out.pair.drainedCredit += w.n
 		lc.sendQueued(w.out, b)
+		return
+	case linkEventFirstInOrder:
+		if !w.out.closed {
+			lc.sendQueued(w.out, b)
+		}
 		return
 	case linkEventCore:
 		b.post(*w.ev) // after the link's earlier events

@@ -108,6 +108,7 @@ func (lc *lockedConn) overloadByteLimit(out *outLink) int {
 // queue must not be empty.
 func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.isInterRouter()}
+	out = out.linkAhead()
 	if !out.queue.at(0).started && !out.rateLimited.Load() && out.noCreditSince != 0 {
 		o.NoCreditSince = lc.heardSince(out.noCreditSince) + lc.networkPatience()
 	}
@@ -122,6 +123,7 @@ func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
 // bytes also counts as progress. A link that waits for a fair turn is not blocked while its
 // connection writes data.
 func (lc *lockedConn) blockedSince(out *outLink) int64 {
+	out = out.linkAhead()
 	since := max(out.stall.blockedAt, lc.slow.socketProgressAt)
 	if out.awaitsFairTurn() {
 		since = max(since, lc.slow.writtenAt)

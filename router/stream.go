@@ -26,6 +26,10 @@ type stream struct {
 	aborted   bool
 	dead      bool // this copy was abandoned; later chunks are dropped
 
+	// isOrdered is set if the sender's next message cannot arrive before the end of this one. That
+	// is so unless a router that does not keep the order has forwarded the message (RT F60a).
+	isOrdered bool
+
 	marked  bool // the message has the annotation x-opt-qd.stream
 	hold    streamHold
 	watched bool // a timer checks whether the rest of the message has stalled; see watchHeld
@@ -125,6 +129,8 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, tracked: o.mayTrack(), arrivedAt: o.arrivedAt}
 		it.span = o.span
 		o.span = nil
+		it.senderNumber = o.senderNumber
+		lc.orderStream(o).add(&it)
 		lc.book(o, &it, b.now)
 		s.hold = out.holdFor(s.marked)
 		if out.passesCredit() {
@@ -136,6 +142,9 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 			lc.logMessage("Sent", out.amqp.Name, out.source, out.target, slices.Concat(o.parts[:]...), o.last)
 		}
 		lc.enqueue(out, it, b)
+		if out.awaitsEarlierMessages() {
+			lc.watchForStall(out, b.now+slowPollInterval)
+		}
 	}
 	if o.aborted {
 		s.aborted = true
@@ -243,7 +252,7 @@ func (lc *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) boo
 	}
 	if s.ended {
 		lc.finishSend(out, head.copy, head.settled, head.creditTo, head.arrivedAt, b)
-		lc.popQueue(out)
+		lc.popQueue(out, b)
 		lc.sendQueued(out, b)
 	}
 	return true
@@ -305,7 +314,7 @@ func (lc *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 		return
 	}
 	lc.abortQueued(out, it, b)
-	lc.releaseQueued(out, it)
+	lc.releaseQueued(out, it, b)
 	lc.delist(out, it.enlisted)
 	out.queue.remove(it)
 	out.noteRemoved(true)
@@ -323,7 +332,7 @@ func (lc *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	if it.started {
 		out.abortStarted(it)
 	}
-	lc.releaseQueued(out, it)
+	lc.releaseQueued(out, it, b)
 	out.queue.remove(it)
 	out.noteRemoved(true)
 	out.counts.Undelivered--

@@ -148,20 +148,20 @@ const multicastPause = 20 * time.Second
 // untilPassable returns how long other messages must still wait behind a held stream, if no more of
 // the stream arrives (RT F66a).
 //
-// A client's next message on a link starts only after its stream has ended, so passing that stream
-// reorders no sender. Between routers, the next message takes another link and may arrive first.
-// Such a stream is therefore passed only after it has been silent for a while. That wait must not
-// depend on the stream's session window, which the waiting messages can keep closed.
+// A sender's next message normally starts only after its stream has ended, so passing that stream
+// reorders no sender. But a router of 0.5.0 or 1.19 sends the next message on another link, where it
+// may arrive first. A stream that has crossed such a router is therefore passed only after it has
+// been silent for a while. That wait must not depend on the stream's session window, which the
+// waiting messages can keep closed.
 func (s *stream) untilPassable(now int64) time.Duration {
-	from := s.from.conn
-	if !from.opts.Role.OfRouters() {
+	if s.isOrdered {
 		return 0
 	}
 	pause := slowconsumer.NetworkPause
 	if s.multicast {
 		pause = multicastPause
 	}
-	return from.withRoundTrips(pause) - time.Duration(now-max(s.movedAt, s.unblockedAt))
+	return s.from.conn.withRoundTrips(pause) - time.Duration(now-max(s.movedAt, s.unblockedAt))
 }
 
 // watchHeld checks a held stream again after wait, unless a check is already scheduled.

@@ -14,12 +14,16 @@ type streamLinks struct {
 	idle   []*outLink // links with nothing queued or unsettled, longest idle first
 	shared *session
 	own    *outLink // the link for the router's own large messages; never in idle
+
+	orders map[orderKey]*senderOrder // the senders that have a stream queued (stream_order.go)
 }
 
 // pooledLink is the state of a link in a connection's streamLinks pool.
 type pooledLink struct {
 	streaming bool // a streaming link whose current message is still arriving
 	idle      bool // in streamLinks.idle
+
+	step *orderStep // the link's place in the order of its sender's messages; nil if it has none
 }
 
 // remove removes a link from the idle list.

@@ -65,14 +65,17 @@ func (s *session) arrivingCopies() (copies []*stream) {
 }
 
 // blockedStreamLinks returns the streaming links whose window the next router has kept closed for longer than a
-// network may pause.
+// network may pause, and the links that wait for those.
 func (lc *lockedConn) blockedStreamLinks(now int64) (blocked []*outLink) {
 	if !lc.opts.Role.OfRouters() {
 		return nil
 	}
 	lc.forEachLink(func(l *link) {
-		if out := l.out; out != nil && l.linkType == linkStream && out.sess.s.OutWindow() == 0 && out.stall.blockedAt != 0 && now > lc.blockedSince(out) {
-			blocked = append(blocked, out)
+		if l.out == nil || l.linkType != linkStream {
+			return
+		}
+		if ahead := l.out.linkAhead(); ahead.sess.s.OutWindow() == 0 && ahead.stall.blockedAt != 0 && now > lc.blockedSince(ahead) {
+			blocked = append(blocked, l.out)
 		}
 	})
 	return blocked

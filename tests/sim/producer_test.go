@@ -106,6 +106,23 @@ func (p production) bursts(a *app, l *Sender) {
 	})
 }
 
+// mixingSizes returns a style that sends bursts of small and streamed messages to a plain address, whose order is checked.
+func mixingSizes() style {
+	links := 0
+	return style{name: "mixed-sizes", send: func(p production, a *app, l *Sender) {
+		links++
+		out := a.outbox(l)
+		a.repeat(5*time.Second, func() {
+			for range 4 {
+				s := p.next(a)
+				s.Link = links
+				out.pending[s] = a.sendPadding(2, l, s)
+			}
+			out.awaitOutcomes()
+		})
+	}}
+}
+
 // stream never waits for an outcome. While some are overdue, it sends a new message at each step of a recovery.
 func (p production) stream(a *app, l *Sender) {
 	out := a.outbox(l)

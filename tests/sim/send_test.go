@@ -57,12 +57,17 @@ func padded(m *amqp.Message) *amqp.Message {
 // send waits for credit, and records and sends a message. Now and then that is a large one, unless it is presettled or would have to
 // wait for a slow link.
 func (a *app) send(l *Sender, s *history.Send, options ...SendOption) *Delivery {
+	return a.sendPadding(200, l, s, options...)
+}
+
+// sendPadding is send, with a large message once in so many.
+func (a *app) sendPadding(oneIn int, l *Sender, s *history.Send, options ...SendOption) *Delivery {
 	began := time.Now()
 	l.AwaitCredit()
 	l.ExpectUsable()
 	s.Blocked = time.Since(began)
 	m := a.compose(s)
-	if Chance(a.random, 200) && s.Result != history.Presettled && a.congested.Load() == 0 {
+	if Chance(a.random, oneIn) && s.Result != history.Presettled && a.congested.Load() == 0 {
 		padded(m)
 		a.paddedAt.Store(int64(a.history.Now()))
 	}

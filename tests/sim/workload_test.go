@@ -97,6 +97,7 @@ func addService(r *run) {
 	service := &history.Destination{Name: "service", Kind: history.Routed}
 	r.destinations = append(r.destinations, service.Name)
 	r.addProducers(production{to: service})
+	r.addProducer(production{to: service}, mixingSizes(), Pick(r.random, SenderKinds...))
 	r.addApp("service-interrupter", &r.sending, func(a *app) { interruptMessages(a, service) })
 	for _, consumer := range r.addConsumers(service, 2, &r.reading, nil) {
 		service.Brokers = append(service.Brokers, history.Peer(consumer.node.ID))

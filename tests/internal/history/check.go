@@ -60,6 +60,7 @@ func (h *History) check() []Violation {
 			c.checkLosses(r, receipts)
 		}
 		if r.Of.Kind == Routed {
+			c.checkRoutedOrder(r, receipts)
 			continue
 		}
 		stored := slices.DeleteFunc(slices.Clone(receipts), func(r *Receipt) bool { return c.exempt(c.byID[r.ID]) })

@@ -65,6 +65,7 @@ func taking(d Time) func(*Send)                { return func(m *Send) { m.Answer
 func in(x *Transaction) func(*Send)            { return func(m *Send) { m.Txn = x } }
 func committing(x *Transaction) func(*Receipt) { return func(r *Receipt) { r.Txn = x } }
 func grouped(m *Send)                          { m.Group = "g" }
+func onFirstLink(m *Send)                      { m.Link = 1 }
 func marked(r *Receipt)                        { r.Redelivered = true }
 func direct(r *Receipt)                        { r.Direct = true }
 func slowly(r *Receipt)                        { r.Finished += time.Minute }
@@ -144,6 +145,8 @@ func TestCheck(t *testing.T) {
 		{"unknown and lost", queue, emptied, func(s *script) { s.send(Unknown) }, ""},
 		{"released without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Released) }, ""},
 		{"accepted and lost without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
+		{"swapped on one link without a broker", Destination{Kind: Routed}, emptied, func(s *script) { swapped(s, onFirstLink) }, OutOfOrder},
+		{"swapped after a fault without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.fault(Fault{}); swapped(s, onFirstLink) }, ""},
 		{"rejected", queue, emptied, func(s *script) { s.send(Rejected) }, NeedlessRejection},
 		{"rejected in an outage", queue, emptied, func(s *script) { s.timeOut(Rejected) }, ""},
 		{"rejected in an outage and delivered", queue, emptied, func(s *script) { s.receive(s.timeOut(Rejected)) }, RefusedDelivered},

@@ -93,6 +93,7 @@ type Send struct {
 	ID       string
 	To       *Destination
 	Producer string
+	Link     int    // numbers the producer's links to a plain address from 1; 0 = the order of its messages is not checked
 	Router   string // the producer's
 	Group    string
 	Colour   string // a property that readers select

@@ -28,6 +28,32 @@ func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
 	}
 }
 
+// checkRoutedOrder checks that each consumer of a plain address gets the messages of one sender's link in order, unless a fault may
+// have changed their path (RT F60a).
+func (c *checker) checkRoutedOrder(reader *Reader, receipts []*Receipt) {
+	type stream struct {
+		producer, consumer, router string
+		link                       int
+	}
+	newest := map[stream]*Send{}
+	for _, r := range receipts {
+		s := c.byID[r.ID]
+		if s.Link == 0 {
+			continue
+		}
+		mayReroute := func(f *Fault) bool {
+			isHealthy := f.BusyTrip > 0 && len(f.Effects) == 0
+			return !isHealthy && f.Start <= r.Arrived && f.End >= s.Sent-Recovery
+		}
+		key := stream{s.Producer, r.Consumer, r.Router, s.Link}
+		if ahead := newest[key]; ahead == nil || ahead.order < s.order {
+			newest[key] = s
+		} else if !slices.ContainsFunc(c.faults, mayReroute) {
+			c.add(OutOfOrder, s.Sent, r.Started, fmt.Sprintf("%s after %s at %s", s.ID, ahead.ID, reader.Name), s, ahead)
+		}
+	}
+}
+
 // keepsOrder reports whether a message must precede the later ones of its producer. One without an outcome may arrive late, over a link
 // that was given up.
 func (c *checker) keepsOrder(s *Send) bool {
