@@ -426,7 +426,7 @@ func (b *batch) reportOutcome(dc *deliveryCopy, state amqp.Raw, settled bool) {
 			return // a multicast ignores non-terminal states (RT F37)
 		}
 		dc.terminal = true
-		decided = m.addOutcome(state)
+		decided = m.addOutcome(dc, state)
 	}
 	if decided && (!settled || m.unsettled.Load() > 1) {
 		b.addInDisposition(d, m.outcome(), false, false)

@@ -96,7 +96,7 @@ func TestMulticastStrength(t *testing.T) {
 		for i := range n {
 			x := order[rapid.IntRange(0, 3).Draw(t, "state")]
 			want = max(want, x.want)
-			if last := m.addOutcome(x.state); last != (i == n-1) {
+			if last := m.addOutcome(nil, x.state); last != (i == n-1) {
 				t.Fatalf("copy %d of %d: last %v", i, n, last)
 			}
 		}

@@ -416,6 +416,8 @@ func TestEdgeExchange(t *testing.T) {
 		x := there.sender("x").transfer(&amqp.OutDelivery{}, append((&amqp.Properties{Subject: amqp.Some("news")}).Append(nil), plain("x")...))
 		s.edge.run()
 		wantBodies(t, rcv, "x")
+		rcv.accept()
+		s.edge.run()
 		wantDispositions(t, []*sent{x}, "accepted settled")
 		if err := s.edge.r.DeleteExchange(made.ID); err != nil {
 			t.Fatal(err)

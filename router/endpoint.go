@@ -85,10 +85,12 @@ func (cr *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 		return false
 	}
 	kept := len(m.payload) + queuedOverhead
-	d, r := m.d, cr.r
+	d, dc, r := m.d, l.copy, cr.r
 	settle := func(state amqp.Raw) {
 		b := r.newBatch()
 		switch {
+		case dc != nil: // an exchange has made this copy
+			b.reportOutcome(dc, state, true)
 		case d != nil:
 			b.addInDisposition(d, state, true, false)
 		case creditTo != nil:

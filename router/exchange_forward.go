@@ -2,12 +2,10 @@ package router
 
 import (
 	"slices"
-	"strings"
 	"sync"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/annotation"
 )
 
@@ -79,32 +77,30 @@ type exchangeWalk struct {
 	subject    []byte
 	hasSubject bool        // the message has a subject
 	path       []*exchange // the exchanges on the current path, which are not entered again
-	legs       []leg       // the result: the copies to send
+	legs       []leg       // the result: the copies to send, apart from queueLegs
+	direct     []*message  // the messages in legs that go to the own address of an exchange (RT X3)
 
 	d         *delivery // the sender's delivery; nil if the message is presettled
-	queueLegs []leg     // the copies whose outcomes the sender waits for
+	queueLegs []leg     // the copies for embedded queues
 	queueDown bool      // one of the destinations is an embedded queue that cannot be reached
 }
 
-// routeThroughExchange appends the destinations that the exchange at m's address selects for m. A
-// message that is forwarded counts as accepted (RT X5), unless it goes to embedded queues. If one
-// of those is down, nothing is sent, so that the sender can repeat the message without causing
-// duplicates.
+// routeThroughExchange appends the destinations that the exchange at m's address selects for m.
+// The sender of an unsettled message gets their combined outcome (RT X5). If one of them is an
+// embedded queue that is down, nothing is sent, so that the sender can repeat the message without
+// causing duplicates.
 func (cr *connReader) routeThroughExchange(m *message, legs []leg) []leg {
 	p := exchangeWalk{connReader: cr, legs: legs, d: m.d}
 	p.readSubject(m)
-	sent := p.enterExchange(m, m.to, m.fwd)
-	switch {
-	case p.queueDown:
+	p.enterExchange(m, m.to, m.fwd)
+	if p.queueDown {
 		clear(p.legs[len(legs):])
 		return legs
-	case len(p.queueLegs) > 0:
-		if m.d != nil {
-			p.awaitQueues(len(p.legs) > len(legs))
-		}
-		return append(p.legs, p.queueLegs...)
 	}
-	m.viaExchange = sent
+	p.legs = append(p.legs, p.queueLegs...)
+	if m.d != nil && len(p.legs) > len(legs) {
+		m.d.awaitHops(p.legs[len(legs):], p.direct)
+	}
 	return p.legs
 }
 
@@ -142,9 +138,8 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 	isQueue, sent := p.addQueueLegs(m, a, f)
 	direct, first := *m, len(p.legs)
 	if !isQueue && f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
-		if m.d != nil { // the copy's outcome is not reported to the sender (RT X5)
-			direct.d = &delivery{arrivedAt: p.b.second}
-		}
+		direct.d = nil // awaitHops registers the copies for all destinations together
+		p.direct = append(p.direct, &direct)
 		sent = p.addLegs(&direct, a, f)
 	}
 	toRouter := a.distribution() != Multicast && slices.ContainsFunc(p.legs[first:], func(l leg) bool { return l.out != nil && l.out.conn.opts.Role.OfRouters() })
@@ -176,13 +171,11 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 	return sent
 }
 
-// sendToHop sends a copy to a next hop, as a message that originates at this router (RT X2, X5). It
-// is presettled unless the hop is an embedded queue. sendToHop reports whether the hop has a
-// destination.
+// sendToHop sends a copy to a next hop, as a message that originates at this router (RT X2). It
+// reports whether the hop has a destination.
 func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	next := *m
-	next.d = nil
-	next.settled = true
+	next.d = nil // awaitHops registers the copies for all destinations together
 	next.excludedConn = nil
 	next.redirectTo(h)
 	next.notes.HasIngress = false
@@ -226,10 +219,6 @@ func (v *exchangeView) countDropped() {
 	v.x.dropped.Add(1)
 }
 
-// A sender takes "accepted" to mean that a queue has stored its message. So the copies that an
-// exchange sends to embedded queues are unsettled, and the sender waits for their outcomes
-// (RT X5a).
-
 // addQueueLegs appends the destinations of m at a to p.queueLegs, if a is an embedded queue and the
 // sender waits for an outcome. isQueue reports whether both are true, and sent whether a
 // destination was found. It sets p.queueDown if a live queue has none.
@@ -244,76 +233,10 @@ func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) 
 	n := len(p.queueLegs)
 	if f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
 		next := *m
-		next.d = nil // awaitQueues registers the copies of all queues together
+		next.d = nil
 		p.queueLegs = p.r.distribute(&next, a, f, p.queueLegs)
-		next.d = p.d
-		next.settled = false
 	}
 	sent = len(p.queueLegs) > n
 	p.queueDown = p.queueDown || (live && !sent)
 	return true, sent
-}
-
-// awaitQueues makes the outcome of the delivery depend on the outcomes of its copies for embedded
-// queues, p.queueLegs. others means that it also has other destinations.
-func (p *exchangeWalk) awaitQueues(others bool) {
-	p.d.initMulticast(p.queueLegs)
-	p.d.multicast.queues = &queueOutcomes{delivered: others}
-}
-
-// queueOutcomes combines the outcomes of the copies that an exchange has sent to queues. Unlike a
-// multicast, the delivery fails if any one copy is refused.
-type queueOutcomes struct {
-	mu        sync.Mutex
-	rejection amqp.Raw // the first rejection, with the queue's reason
-	refused   bool     // a copy has an outcome other than accepted
-	delivered bool     // a destination has the message, or may have it
-}
-
-// outcomeOfCopy adapts a queue's rejection of one copy, which must not suggest that no destination
-// has the message. A rejection for an unavailable queue becomes released, and other rejections are
-// reworded to refer to one copy.
-func outcomeOfCopy(state amqp.Raw) amqp.Raw {
-	if code, _ := amqp.StateCode(state); code != amqp.CodeRejected {
-		return state
-	}
-	switch why, _ := amqp.DecodeRejected(state); {
-	case why == nil:
-	case why.Condition == queuelink.Unavailable:
-		return amqp.StateReleased
-	case strings.HasPrefix(why.Description, "the message "):
-		why.Description = "one copy of " + why.Description
-		return amqp.AppendRejected(nil, why)
-	}
-	return state
-}
-
-// add records the outcome of one copy.
-func (o *queueOutcomes) add(state amqp.Raw) {
-	state = outcomeOfCopy(state)
-	code, _ := amqp.StateCode(state)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if code == amqp.CodeRejected && o.rejection == nil {
-		o.rejection = state
-	}
-	o.refused = o.refused || code != amqp.CodeAccepted
-	o.delivered = o.delivered || code != amqp.CodeReleased
-}
-
-// outcome returns the sender's outcome: the first rejection, or else accepted if every queue
-// accepted. Otherwise it is released if no destination can have the message, and modified
-// (delivery-failed) if one may.
-func (o *queueOutcomes) outcome() amqp.Raw {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	switch {
-	case o.rejection != nil:
-		return o.rejection
-	case !o.refused:
-		return amqp.StateAccepted
-	case o.delivered: // "released" would promise that sending it again causes no duplicate
-		return stateModifiedFailed
-	}
-	return amqp.StateReleased
 }

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/annotation"
 	"qdrouter/router/internal/frametext"
 )
@@ -75,8 +76,67 @@ func (g *rig) wantMatched(want ...uint64) {
 	}
 }
 
-// TestExchange: a message is sent once, presettled, to each next hop whose binding matches its subject. The sender gets accepted at
-// once, whatever the consumers do (RT X1, X2, X5, X7).
+// acceptAt makes consumers accept all that has been sent to them.
+func (g *rig) acceptAt(consumers ...*end) {
+	g.run()
+	for _, e := range consumers {
+		e.accept()
+	}
+	g.run()
+}
+
+// TestExchangeOutcomes: the sender gets the combined outcome of the addresses to which an exchange has sent its message (RT X5).
+func TestExchangeOutcomes(t *testing.T) {
+	const accepted, released, rejected = "accepted settled", "released settled", `rejected app:bad "no good" settled`
+	const modified = "modified failed settled"
+	type answer struct {
+		address string
+		state   amqp.Raw // nil = the consumer closes its link without an outcome
+	}
+	accept, release := amqp.StateAccepted, amqp.StateReleased
+	for name, c := range map[string]struct {
+		consumers []answer
+		want      string
+	}{
+		"accepted":                          {[]answer{{"one", accept}}, accepted},
+		"released":                          {[]answer{{"one", release}}, released},
+		"rejected":                          {[]answer{{"one", stateRejected}}, rejected},
+		"lost with its consumer":            {[]answer{{"one", nil}}, modified},
+		"accepted in a transaction":         {[]answer{{"one", queuelink.State("t", accept)}}, accepted},
+		"accepted by both hops":             {[]answer{{"one", accept}, {"many", accept}}, accepted},
+		"released by one hop":               {[]answer{{"one", accept}, {"many", release}}, modified},
+		"released by both hops":             {[]answer{{"one", release}, {"many", release}}, released},
+		"rejected by one hop":               {[]answer{{"one", accept}, {"many", stateRejected}}, rejected},
+		"accepted by a part of a multicast": {[]answer{{"many", accept}, {"many", release}, {"many", nil}}, accepted},
+		"released at the own address":       {[]answer{{"one", accept}, {"x", release}}, modified},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := newRig(t, nil, AddressConfig{Prefix: "many", Distribution: Multicast, Priority: -1})
+			g.exchange(Exchange{Name: "ex", Address: "x"})
+			g.bind("ex", "a>one", "a>many")
+			var consumers []*end
+			for _, a := range c.consumers {
+				consumers = append(consumers, g.peer(nil).receiver(a.address, 1))
+			}
+			s := g.peer(nil).sender("x")
+			x := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("a", "m"))}
+			g.run()
+			for i, a := range c.consumers {
+				wantDispositions(t, x)
+				if a.state == nil {
+					consumers[i].close()
+				} else {
+					consumers[i].sendDisposition(0, 0, a.state, true)
+				}
+				g.run()
+			}
+			wantDispositions(t, x, c.want)
+			s.wantCredit(t, 250, false)
+		})
+	}
+}
+
+// TestExchange: a message is sent once to each next hop whose binding matches its subject (RT X1, X2, X7).
 func TestExchange(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "many", Distribution: Multicast, Priority: -1})
 	g.exchange(Exchange{Name: "ex", Address: "x"})
@@ -88,7 +148,7 @@ func TestExchange(t *testing.T) {
 	for _, subject := range []string{"a.b", "a.c", "a.c.d"} {
 		all = append(all, s.transfer(&amqp.OutDelivery{}, withSubject(subject, subject)))
 	}
-	g.run()
+	g.acceptAt(one, many1, many2)
 	wantDispositions(t, all, "accepted settled")
 	lost := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("x.y", "x.y")), s.send("no subject")}
 	g.run()
@@ -101,8 +161,8 @@ func TestExchange(t *testing.T) {
 	wantBodies(t, many2, "a.c", "a.c.d", "a.b.c")
 	for _, e := range []*end{one, many1, many2} {
 		for _, d := range e.got {
-			if !d.settled {
-				t.Errorf("got an unsettled copy of %s, want it presettled", bodyOf(d.payload))
+			if want := bodyOf(d.payload) == "a.b.c"; d.settled != want {
+				t.Errorf("the copy of %s has settled %v, want %v", bodyOf(d.payload), d.settled, want)
 			}
 		}
 	}
@@ -223,7 +283,7 @@ func TestExchangesInARing(t *testing.T) {
 }
 
 // TestExchangeDirect: consumers of the exchange's own address also get the message, according to its distribution. Their outcomes
-// do not reach the sender (RT X3, X5).
+// reach the sender (RT X3, X5).
 func TestExchangeDirect(t *testing.T) {
 	for _, tt := range []struct {
 		dist Distribution
@@ -236,8 +296,8 @@ func TestExchangeDirect(t *testing.T) {
 		r1, r2, hop, other := b.receiver("x", 10), b.receiver("x", 10), b.receiver("hop", 10), b.receiver("other", 10)
 		s := g.peer(nil).sender("x")
 		list := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("hop", "1")), s.transfer(&amqp.OutDelivery{}, withSubject("none", "2"))}
-		g.run()
-		wantDispositions(t, list, "accepted settled")
+		g.acceptAt(hop)
+		wantDispositions(t, list)
 		if n := len(r1.got) + len(r2.got); n != tt.want {
 			t.Errorf("%v: %d copies, want %d", tt.dist, n, tt.want)
 		}
@@ -252,13 +312,13 @@ func TestExchangeDirect(t *testing.T) {
 				t.Errorf("%v: %+v, load %d", tt.dist, i, r.out().load.Load())
 			}
 		}
-		wantDispositions(t, list, "accepted settled")
+		wantDispositions(t, list, `rejected app:bad "no good" settled`)
 		wantBodies(t, hop, "1")
 		wantBodies(t, other) // the message had a consumer
 		g.wantExchange("ex", 1, 2, 0, 2, 0)
 		s.transfer(&amqp.OutDelivery{}, withSubject("hop", "3"))
-		g.run()
-		r1.close() // its unsettled deliveries do not affect the sender
+		g.acceptAt(hop)
+		r1.close()
 		r2.close()
 		s.wantCredit(t, 250, false)
 	}
@@ -330,6 +390,7 @@ func TestExchangeCredit(t *testing.T) {
 		t.Errorf("the sender has credit without a destination: %v", plainSender.flows)
 	}
 	r := a.receiver("x", 10)
+	g.acceptAt(hop)
 	s.wantCredit(t, 250, false)
 	s.transfer(&amqp.OutDelivery{}, withSubject("a", "5"))
 	g.run()
@@ -462,7 +523,7 @@ func TestExchangeChain(t *testing.T) {
 	direct.close()
 	all := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("b", "3"))}
 	s.transfer(&amqp.OutDelivery{}, plain("no subject"))
-	g.run()
+	g.acceptAt(hop, other)
 	wantDispositions(t, all, "accepted settled")
 	wantBodies(t, hop, "1")
 	wantBodies(t, direct, "1", "2")
@@ -492,6 +553,7 @@ func TestExchangeToSubscriber(t *testing.T) {
 		s.start(&amqp.OutDelivery{Settled: settled}).last(withSubject("a", long))
 		g.run()
 	}
+	g.acceptAt(hop)
 	want := []string{"short", long, "short", long}
 	wantBodies(t, hop, want...)
 	if !slices.Equal(got, want) {
@@ -501,7 +563,7 @@ func TestExchangeToSubscriber(t *testing.T) {
 	g.wantExchange("ex", 2, 4, 0, 4, 0)
 }
 
-// TestExchangeStream: a streamed message goes to all next hops, and is accepted when it is complete (RT X5, F57, F59). If its
+// TestExchangeStream: a streamed message goes to all next hops, and gets their outcome when it is complete (RT X5, F57, F59). If its
 // sender abandons it, every copy is aborted (F66).
 func TestExchangeStream(t *testing.T) {
 	for _, settled := range []bool{false, true} {
@@ -522,10 +584,10 @@ func TestExchangeStream(t *testing.T) {
 		}
 		wantDispositions(t, []*sent{x.sent})
 		x.last(message[200000:])
-		g.run()
+		g.acceptAt(list...)
 		for i, r := range list {
 			d := r.got[0]
-			if !bytes.Equal(d.payload, message) || d.settled != (settled || i < 3) {
+			if !bytes.Equal(d.payload, message) || d.settled != settled {
 				t.Errorf("settled %v: receiver %d has %d bytes of %d, settled %v", settled, i, len(d.payload), len(message), d.settled)
 			}
 		}
@@ -622,7 +684,7 @@ func TestExchangeSlowStream(t *testing.T) {
 		t.Fatalf("not streamed: %+v", hop.got)
 	}
 	x.last(tail[5000:])
-	g.run()
+	g.acceptAt(hop)
 	wantBodies(t, hop, strings.Repeat("0123456789", 1000))
 	wantDispositions(t, []*sent{x.sent}, "accepted settled")
 }
@@ -689,7 +751,7 @@ func TestExchangeChanges(t *testing.T) {
 		for s.l.Credit() > 0 && len(all) <= 5*i {
 			all = append(all, s.transfer(&amqp.OutDelivery{}, withSubject(fmt.Sprintf("a.%d", i%5), "x")))
 		}
-		g.run()
+		g.acceptAt(hop)
 		for k := range store.got {
 			store.sendDisposition(k, k, amqp.StateAccepted, true)
 		}
@@ -700,14 +762,14 @@ func TestExchangeChanges(t *testing.T) {
 	}
 	close(stop)
 	<-done
-	b.receiver("dest.x", 0)
+	direct := b.receiver("dest.x", 1)
 	g.run()
 	// The scheduler decides how many messages matched a binding so far, so make sure that one does.
 	g.exchange(Exchange{Name: "last", Address: "dest.x"})
 	g.bind("last", "a>hop")
 	met := len(hop.got)
 	all = append(all, s.transfer(&amqp.OutDelivery{}, withSubject("a", "x")))
-	g.run()
+	g.acceptAt(hop, direct)
 	if len(hop.got) != met+1 {
 		t.Errorf("%d messages at the next hop, want one more than %d", len(hop.got), met)
 	}

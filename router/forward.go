@@ -42,9 +42,6 @@ func (cr *connReader) routeMessage(m *message) {
 		return
 	}
 	cr.sendCopies(m, legs, nil)
-	if m.viaExchange && m.d != nil {
-		cr.b.addInDisposition(m.d, amqp.StateAccepted, true, false)
-	}
 	if len(legs) > len(cr.b.legs) {
 		cr.b.legs = legs // keep the grown slice; routeBuffered clears it
 	}

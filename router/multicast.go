@@ -17,13 +17,13 @@ type multicast struct {
 	unresponsive         atomic.Int32  // unsettled copies whose consumers are unresponsive
 	strongest            atomic.Uint32 // the strongest outcome so far, as a strength constant
 
-	queues *queueOutcomes // replaces strongest for the copies that an exchange sends to queues; usually nil
+	hops *hopOutcomes // replaces strongest for the copies that an exchange sends; usually nil
 }
 
 // outcome returns the sender's outcome, once all copies have one.
 func (m *multicast) outcome() amqp.Raw {
-	if m.queues != nil {
-		return m.queues.outcome()
+	if m.hops != nil {
+		return m.hops.outcome()
 	}
 	return strengthState[m.strongest.Load()]
 }
@@ -45,7 +45,7 @@ func (d *delivery) initMulticast(legs []leg) {
 		m.copies[i].d = d
 		legs[i].copy = &m.copies[i]
 	}
-	m.queues = nil
+	m.hops = nil
 	m.strongest.Store(strengthNone)
 	m.undecided.Store(int32(n))
 	m.unsettled.Store(int32(n))
@@ -81,9 +81,9 @@ func strengthOf(state amqp.Raw) uint32 {
 }
 
 // addOutcome records the outcome of one copy and reports whether all copies now have one.
-func (m *multicast) addOutcome(state amqp.Raw) bool {
-	if m.queues != nil {
-		m.queues.add(state)
+func (m *multicast) addOutcome(dc *deliveryCopy, state amqp.Raw) bool {
+	if m.hops != nil {
+		m.hops.add(dc, state)
 		return m.undecided.Add(-1) == 0
 	}
 	s := strengthOf(state)

@@ -24,7 +24,8 @@ func TestExchangeWaitsForEmbeddedQueues(t *testing.T) {
 		conf += section("binding", "exchangeName: e", "bindingKey: #."+hop+".#", "nextHopAddress: "+hop)
 	}
 	session := start(t, conf).session(ctx, t)
-	if _, err := session.NewReceiver(ctx, "plain", &amqp.ReceiverOptions{Credit: 100}); err != nil { // it never settles
+	plain, err := session.NewReceiver(ctx, "plain", &amqp.ReceiverOptions{Credit: 100})
+	if err != nil {
 		t.Fatal(err)
 	}
 	sender, err := session.NewSender(ctx, "events", nil)
@@ -36,6 +37,15 @@ func TestExchangeWaitsForEmbeddedQueues(t *testing.T) {
 		receipt, err := sender.SendWithReceipt(ctx, m, nil)
 		if err != nil {
 			t.Fatal(err)
+		}
+		if strings.HasSuffix(subject, "plain") {
+			got, err := plain.Receive(ctx, nil)
+			if err == nil {
+				err = plain.AcceptMessage(ctx, got)
+			}
+			if err != nil {
+				t.Fatalf("%s: %v", subject, err)
+			}
 		}
 		outcome, err := receipt.Wait(ctx)
 		if err != nil {

@@ -107,3 +107,25 @@ func TestSlowQueueGetsEveryPresettledCopy(t *testing.T) {
 		})
 	}
 }
+
+// TestExchangePassesOnTheOutcomeOfAPlainHop declares one exchange at two routers. The outcome comes from the next hop's consumer, and not from
+// the other router's exchange, which has no consumer (RT X5).
+func TestExchangePassesOnTheOutcomeOfAPlainHop(t *testing.T) {
+	t.Parallel()
+	for _, at := range []int{0, 1} {
+		Simulated(t, fmt.Sprint("consumer at router ", at), func(t *Simulation) {
+			a := Interior(t, "A", fanOut("live")...)
+			routers := []*Router{a, Interior(t, "B", fanOut("live")...).Join(a)}
+			Start(routers...)
+			live := routers[at].Connect(t).Receiver("live")
+			time.Sleep(15 * time.Second)
+			out := a.Connect(t).Sender(Named, "x")
+			taken, lost := out.Send(withSubject("taken")), out.Send(withSubject("lost"))
+			Accept(live.Fetch("taken"))
+			live.Fetch("lost")
+			live.Detach()
+			taken.ExpectOutcome(amqp.CodeAccepted)
+			lost.ExpectOutcome(amqp.CodeModified)
+		})
+	}
+}
