@@ -81,9 +81,9 @@ func TestExternalCommitIsWholeOrFails(t *testing.T) {
 		{"anonymous without a broker", "", "down", take, nil, false},
 		{"too long", "q", "", takeUpTo(1), nil, false},
 		{"no consumer", "", "other", take, nil, false},
-		{"a consumer that waits for the commit", "service", "", take, nil, true},
+		{"a consumer that cannot roll back", "service", "", take, nil, false},
 		{"a requester that has left", "", "amqp:/_$temp.gone", take, nil, false},
-		{"no subscriber", "", "all", take, nil, true},
+		{"no subscriber", "", "all", take, nil, false},
 		{"no autolink", "", "stopped", take, nil, false},
 		{"autolink", "jobs", "", take, settle(enlisted), true},
 		{"autolink after its sender has closed", "jobs", "", take, func(s *site, k *link) {

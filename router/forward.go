@@ -89,6 +89,13 @@ func (cr *connReader) planLegs(m *message, legs []leg) []leg {
 		a.RedirectedToFallback.Add(1)
 		cr.r.redirected.Add(1)
 	}
+	if m.state != nil {
+		if m.refusal = cr.refusalOfLegs(m, legs); m.refusal != nil {
+			m.d.cancelMulticast()
+			clear(legs)
+			return legs[:0]
+		}
+	}
 	cr.countIngress(m.in, a)
 	cr.countOffered(m, a)
 	return legs

@@ -51,6 +51,13 @@ func (d *delivery) initMulticast(legs []leg) {
 	m.unsettled.Store(int32(n))
 }
 
+// cancelMulticast undoes initMulticast for a delivery whose copies are not sent. d may be nil.
+func (d *delivery) cancelMulticast() {
+	if d != nil {
+		d.isMulticast = false
+	}
+}
+
 // Outcomes of a multicast by strength, weakest first (RT F36).
 const (
 	strengthNone uint32 = iota

@@ -29,10 +29,10 @@ type session struct {
 	endError *amqp.Error // from the peer's end frame
 
 	transacted bool // the peer has attached a coordinator link in this session
-	// skipsUntil is a second on the router's clock, or 0. Qpid JMS may have consumed earlier
-	// deliveries without a transaction, and releaseSkipped releases them.
-	skipsUntil  uint32
-	hasConsumed bool // the client has received a message whose acknowledgement a broker confirms
+	// lostCoordinator is set from the loss of Qpid JMS's routed coordinator until its next
+	// transaction; see closeIfSkipped.
+	lostCoordinator bool
+	hasConsumed     bool // the client has received a message whose acknowledgement a broker confirms
 
 	streams streamWindow
 

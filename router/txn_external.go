@@ -2,12 +2,9 @@ package router
 
 import (
 	"bytes"
-	"math"
-	"slices"
-	"time"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/txn"
 )
@@ -17,7 +14,10 @@ import (
 // stays in order with the commit; see routed_commit.go. This file watches the outcomes of all work,
 // at each router on the route to the coordinator.
 
-var rejectSecondBroker = rejection(queuelink.UnknownID, txn.SecondBroker)
+var (
+	rejectSecondBroker = rejection(queuelink.UnknownID, txn.SecondBroker)
+	rejectNoRollback   = rejection(amqp.ErrCondNotAllowed, txn.NoRollback)
+)
 
 // A sendID names a delivery, also after its link has ended.
 type sendID struct {
@@ -37,8 +37,9 @@ func (lc *lockedConn) noteDeclared(d *delivery, id string) {
 		return
 	}
 	p := d.in.pair
-	if sess := d.in.sess; sess.skipsUntil == math.MaxUint32 {
-		sess.skipsUntil = uint32(time.Duration(lc.r.now())/time.Second) + 1
+	if sess := d.in.sess; sess.lostCoordinator {
+		sess.lostCoordinator = false
+		lc.closeIfSkipped(sess)
 	}
 	lc.ensureTransactions().external.Declare(id, p, func(other *linkPair) bool { return other.out.conn == p.out.conn })
 }
@@ -58,24 +59,25 @@ func (lc *lockedConn) forgetDeclared(in *inLink) {
 	}
 	in.pair.heldCommands = nil
 	lc.transactions.external.ForgetOf(in.pair)
-	if lc.remote.Load().traits.TransactsBySession {
-		in.sess.skipsUntil = math.MaxUint32
-	}
+	in.sess.lostCoordinator = lc.remote.Load().traits.TransactsBySession
 }
 
-// releaseSkipped releases the messages that Qpid JMS has consumed between the loss of its
-// coordinator and its next transaction. The library never settles these messages, so they would
-// stay unsettled on their private link. It consumes in order, so the acknowledgement of a later
-// message reveals them.
-func (lc *lockedConn) releaseSkipped(acknowledged *deliveryCopy, run *settleRun, b *batch) {
-	out := acknowledged.out
-	for dc := out.first; dc != acknowledged; dc = out.first {
-		if dc.state != nil || !dc.source().isPrivate() || dc.d.arrivedAt >= out.sess.skipsUntil {
-			return
+var errSkippedMessages = &amqp.Error{Condition: amqp.ErrCondConnectionForced,
+	Description: "a transacted session has lost its broker's coordinator, and its messages must be delivered again: reconnect"}
+
+// closeIfSkipped closes the connection if Qpid JMS may have consumed messages of a session between
+// the loss of its coordinator and its next transaction. The library never settles such messages, and
+// they look the same as prefetched ones. The close returns both to their broker, as the loss of a
+// direct connection would (QUEUE 12.7).
+func (lc *lockedConn) closeIfSkipped(sess *session) {
+	sess.out.All(func(_ amqp.Serial, dc *deliveryCopy) bool {
+		mayBeSkipped := dc.state == nil && dc.source().isPrivate() && !dc.isOrphan()
+		if mayBeSkipped {
+			lc.cause = lc.cause.Then(clientrule.Dismissed)
+			lc.eng.Close(errSkippedMessages)
 		}
-		out.sess.abandoned.Add(dc.id, nil)
-		lc.handleReceiverDisposition(dc, amqp.StateReleased, amqp.CodeReleased, true, run, b)
-	}
+		return !mayBeSkipped
+	})
 }
 
 // An externalTransaction is the result of looking up a transaction that was declared at an external
@@ -136,14 +138,14 @@ func (m *message) isWatchedElsewhere() bool {
 }
 
 // orderIn returns how the discharge of t is ordered with the message: whether it must wait for the
-// message's outcome. It never waits for an ordinary consumer, which may settle only after the
-// commit. Nor does it wait for a message-routed delivery from another router, which gets no outcome
+// message's outcome. It never waits for the consumer of a dynamic address, which may settle only after
+// the commit. Nor does it wait for a message-routed delivery from another router, which gets no outcome
 // if it is orphaned.
 func (m *message) orderIn(t externalTransaction) txn.Order {
 	switch out := m.routedLink(); {
 	case out != nil && out.conn != t.coordinator.out.conn:
 		return txn.Apart
-	case out != nil && out.pair.anonymous, out == nil && m.in.conn.servesClients() && m.goesToWaypointOrAutoLink():
+	case out != nil && out.pair.anonymous, out == nil && m.in.conn.servesClients() && !m.isDynamic():
 		return txn.Awaited
 	}
 	return txn.InOrder
@@ -183,15 +185,35 @@ func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b
 	return true
 }
 
+// refusalOfLegs returns the rejection for a message of an external transaction that would reach a
+// consumer which cannot roll it back, or nil. Each router lets such a message continue only to a
+// broker, or towards the coordinator, where the next router decides again. A waypoint leads to a
+// broker on any path. A dynamic address is exempt, so that a transacted service can reply.
+func (cr *connReader) refusalOfLegs(m *message, legs []leg) amqp.Raw {
+	if !cr.routed.routesCoordinator.Load() || !isTransactional(m.state) || m.isDynamic() {
+		return nil
+	}
+	t := cr.lock().externalOf(m.state)
+	cr.unlock()
+	for _, l := range legs {
+		switch out := l.out; {
+		case out == nil:
+			return rejectNoRollback
+		case t.coordinator != nil && out.conn == t.coordinator.out.conn:
+		case out.external && t.excludes(&out.link):
+			return rejectSecondBroker
+		case out.external:
+		case !out.conn.opts.Role.OfRouters() || !cr.r.isWaypoint(l.a.key.Text()):
+			return rejectNoRollback
+		}
+	}
+	return nil
+}
+
 // trackExternalWork fails the external transaction, if any, of a message without a destination, and
-// otherwise watches for its outcome. A multicast needs no subscriber.
+// otherwise watches for its outcome.
 func (cr *connReader) trackExternalWork(m *message, legs []leg) {
 	if !cr.routed.routesCoordinator.Load() || m.isWatchedElsewhere() {
-		return
-	}
-	isMessageRouted := m.routedLink() == nil && m.refusal == nil
-	isMulticast := isMessageRouted && m.isVolatile() && !isDynamicAddress([]byte(m.address()))
-	if isMulticast && !m.goesToWaypointOrAutoLink() {
 		return
 	}
 	lc := cr.lock()
@@ -203,18 +225,6 @@ func (cr *connReader) trackExternalWork(m *message, legs []leg) {
 	case m.d != nil:
 		lc.transactions.external.Watch(t.id, sendID{m.in.sess, m.id}, m.orderIn(t))
 	}
-}
-
-// goesToWaypointOrAutoLink reports whether a message that is not link-routed goes to a waypoint or
-// to an autolink.
-func (m *message) goesToWaypointOrAutoLink() bool {
-	c := m.in.conn
-	name := address.NameOf(m.address())
-	if m.in.anonymous {
-		name = c.remote.Load().tenant.Qualify(name)
-	}
-	return m.via.isPrivate() || c.r.isWaypoint(name.String()) ||
-		(m.fwd != nil && slices.ContainsFunc(m.fwd.outs.appendTo(nil), func(out *outLink) bool { return out.external }))
 }
 
 // noteExternalOutcome records the disposition r for watched messages of external transactions, and

@@ -11,7 +11,9 @@ import (
 
 // The reasons for which the router refuses work of an external transaction.
 const (
-	SecondBroker  = "a transaction can use only the broker to which $coordinator is routed, and only through that connection"
+	SecondBroker = "a transaction can use only the broker to which $coordinator is routed, and only through that connection"
+	NoRollback   = "the address does not lead to the broker that coordinates the transaction, so the send could not be rolled back: " +
+		"send outside the transaction, or give the address a link route or an autolink to that broker"
 	EmbeddedQueue = "the transaction belongs to the coordinator of another broker, and cannot include an embedded queue"
 )
 

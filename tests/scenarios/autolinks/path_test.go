@@ -116,25 +116,34 @@ func TestCoordinatorFollowsItsClient(t *testing.T) {
 	})
 }
 
-// TestMessagesThatQpidJMSSkipsReturn plays that library, which does not settle what it consumes after the loss of its coordinator.
+// TestMessagesThatQpidJMSSkipsReturn plays that library, which does not settle what it consumes between the loss of its coordinator and its
+// next transaction. The messages return without waiting for a later one. A session that has got none stays connected (QUEUE 12.7).
 func TestMessagesThatQpidJMSSkipsReturn(t *testing.T) {
-	everyWay(t, func(n *network) {
-		b, s := n.startCoordinator(), DialAs(n, n.near.Clients, QpidJMS).Session()
-		lost, l := s.Controller().Declare().Controller, s.Receiver(jobs)
-		kill(b)()
-		converge()
-		lost.SendDetach()
-		b.Publish(jobs, Numbers(0, 3)...)
-		l.Grant(10)
-		got := l.Expect(Numbers(0, 3)...)
-		x := s.Controller().Declare()
-		x.Acknowledge(got[2])
-		x.Commit()
-		l.Expect("0", "1")
-		x = x.Controller.Declare()
-		x.Acknowledge(got[0])
-		x.ExpectFailedCommit()
-	})
+	t.Parallel()
+	for _, count := range []int{0, 1, 3} {
+		forWays(t, fmt.Sprint(count, " messages"), ways, func(n *network) {
+			b, s := n.startCoordinator(), DialAs(n, n.near.Clients, QpidJMS).Session()
+			lost, l := s.Controller().Declare().Controller, s.Receiver(jobs)
+			kill(b)()
+			converge()
+			lost.SendDetach()
+			b.Publish(jobs, Numbers(0, count)...)
+			l.Grant(10)
+			l.Expect(Numbers(0, count)...)
+			if count == 0 {
+				s.Controller().Declare().Commit()
+				return
+			}
+			s.Controller().Send(Command(amqp.CodeDeclare))
+			s.Conn.ExpectClosed(amqp.ErrCondConnectionForced, "", nil)
+			s.Conn.Cut()
+			again := n.receiver()
+			again.Grant(10)
+			for _, d := range again.Expect(Numbers(0, count)...) {
+				ExpectDeliveryCount(d, 0)
+			}
+		})
+	}
 }
 
 // TestBatchesCommitThroughAPair has the coordinator at both routers, or only at the farther one.

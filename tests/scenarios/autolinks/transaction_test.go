@@ -152,3 +152,61 @@ func TestCommitFailsWithoutItsWork(t *testing.T) {
 		})
 	}
 }
+
+// TestSendThatCannotBeRolledBackIsRejected sends to a consumer without a broker, at each router of the way (RT L42).
+func TestSendThatCannotBeRolledBackIsRejected(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"plain", "multicast"} {
+		forWays(t, address, ways, func(n *network) {
+			for _, r := range n.routers {
+				r.Sections = append(r.Sections, Section("address", Attributes{"prefix": "multicast", "distribution": "multicast"}))
+			}
+			b, s := n.startCoordinator(), n.near.Connect(n)
+			controller := s.Controller()
+			for _, r := range n.routers {
+				in := r.Connect(n).Receiver(address)
+				in.Grant(10)
+				converge()
+				for _, kind := range SenderKinds {
+					l := s.Sender(kind, address)
+					for _, m := range []*amqp.Message{Text("small"), Text(LargeBody(300_000))} {
+						x := controller.Declare()
+						got := l.Send(m, x.Enlist).ExpectOutcome(amqp.CodeRejected)
+						hasReason := address == "plain" || r == n.near // a multicast drops the reason of another router (RT F36)
+						if hasReason && !got.RejectedWith(amqp.ErrCondNotAllowed) {
+							n.Errorf("%s sender to a consumer at %s: outcome %v, want %s", kind, r.ID, got, amqp.ErrCondNotAllowed)
+						}
+						x.Rollback()
+
+						x = controller.Declare()
+						x.Post(s.Sender(Named, jobs), Number(0))
+						l.Send(m, x.Enlist, Presettled)
+						x.ExpectFailedCommit()
+					}
+				}
+				rest()
+				in.ExpectOnly()
+				in.Detach()
+			}
+			b.ExpectQueued(jobs)
+		})
+	}
+}
+
+// TestTransactionMayReplyToADynamicAddress checks that the reply arrives at once, and that the commit does not wait for its consumer.
+func TestTransactionMayReplyToADynamicAddress(t *testing.T) {
+	everyWay(t, func(n *network) {
+		n.startCoordinator()
+		s := n.near.Connect(n)
+		for _, r := range n.routers {
+			for _, kind := range SenderKinds {
+				in := r.Connect(n).DynamicReceiver()
+				converge()
+				x := s.Controller().Declare()
+				s.Sender(kind, in.Address).Send(Text("reply"), x.Enlist)
+				x.Commit()
+				in.Fetch("reply")
+			}
+		}
+	})
+}
