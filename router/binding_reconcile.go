@@ -71,7 +71,7 @@ func (qb *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	if q = d.Serving(qb.name, qb.isSender()); qb.wasSubscription && q != nil && q.Template {
 		q = nil // the template would replace a deleted subscription by a topic without publishers
 	}
-	if q == nil && qb.Kind == bindstate.Anonymous && !qb.Served && qb.core.join.mayBeQueue(qb.name) {
+	if j := &qb.core.join; (q == nil && qb.Kind == bindstate.Anonymous && !qb.Served && j.mayBeQueue(qb.name)) || (qb.isSender() && j.withholdsTopic(q)) {
 		q = &directory.Name{}
 	}
 	switch {

@@ -544,6 +544,10 @@ func (co *core) statusOf(name string) (s nameStatus) {
 	if q.IsTopic() {
 		s.noun = "topic"
 	}
+	if co.join.withholdsTopic(q) {
+		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: co.join.describeWithheld(name)}
+		return s
+	}
 	away, rivals := q.Offline(false), q.Rivals()
 	if len(rivals) > 0 { // only these brokers keep the publishers waiting
 		away = q.OfflineClaimant()

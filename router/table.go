@@ -48,6 +48,7 @@ type addressEntry struct {
 	exchange    *exchange
 	refs        int // references from exchange next hops and alternates, AddressHolds and RouteHolds
 	hops        int // the part of refs that comes from exchanges
+	holds       int // the part of refs that comes from AddressHolds
 }
 
 // newEntry returns an entry without a priority. It is not in the address table.

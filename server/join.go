@@ -36,12 +36,14 @@ func joinProblems(cfg *config.Config) []*config.Problem {
 	return []*config.Problem{rt.Problem(attrJoinWait, "ValidationError", text)}
 }
 
-// startJoin makes new clients wait while the router learns the queues and topics of its network.
+// startJoin makes new clients wait while the router learns the queues and topics of its network. It
+// must precede keepState.
 func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 	wait := time.Duration(s.cfg.Router().Int(attrJoinWait)) * time.Second
 	for _, c := range s.cfg.Of("brokerCluster") {
 		s.learnClusterNames(c.Str("broker"), cmp.Or(wait, timing.JoinLimit))
 	}
+	s.holdLinks()
 	if s.mode() == router.Standalone {
 		return
 	}
@@ -51,12 +53,27 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 			toRouters = append(toRouters, c.hostPort)
 		}
 	}
+	if len(toRouters) > 0 && (hasBroker || s.cfg.SharedConfiguration() != nil) {
+		s.state.keepsEmpty = true
+		s.router.AwaitNetwork()
+	}
 	s.router.StartJoin(toRouters, hasBroker, wait)
 	if slices.ContainsFunc(s.cfg.Of("listener"), func(l *config.Entity) bool { return l.Str("role") == "inter-router" || l.Str("role") == "edge" }) {
 		s.router.ExpectNeighbours()
 		if s.cfg.Router().Has(attrStateDir) {
 			s.router.ExpectQueues()
 		}
+	}
+}
+
+// reviewJoin ends a new router's wait for its network, if a reload has removed its last connector to
+// another router.
+func (s *Server) reviewJoin() {
+	s.mu.Lock()
+	hasNetwork := slices.ContainsFunc(slices.Collect(s.connectors.All()), func(c *connector) bool { return c.toRouter })
+	s.mu.Unlock()
+	if !hasNetwork {
+		s.router.StopAwaitingNetwork()
 	}
 }
 

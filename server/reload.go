@@ -106,6 +106,7 @@ func (s *Server) apply(cfg *config.Config) (r ReloadResult, err error) {
 	r.Done = append(r.Done, s.serialChange(cfg)...)
 	s.current = cfg
 	s.configureShared(cfg)
+	s.reviewJoin()
 	if !slices.Equal(cfg.Unimplemented, s.unimplemented) {
 		s.warnUnimplemented(cfg.Unimplemented)
 	}

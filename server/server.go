@@ -306,8 +306,8 @@ func (s *Server) Run(ctx context.Context) error {
 	for _, m := range brokers {
 		s.connectBroker(m)
 	}
-	s.keepState()
 	s.startJoin(connectors, len(brokers) > 0)
+	s.keepState()
 	for i, l := range listeners {
 		err := l.bind(s.ctx)
 		if err != nil && i == 0 && len(connectors) == 0 {

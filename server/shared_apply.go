@@ -244,7 +244,7 @@ func (s *Server) withSharedForReload(own *config.Config) (*config.Config, error)
 		return cfg, cfg.Shared.CheckSucceeds(held)
 	case held != nil:
 		return own.WithShared(held)
-	case s.shared.hold.active(): // the router serves no client, and a section may be what keeps the text out
+	case s.shared.hold.active(): // a section may be what keeps the text out, so it may be removed
 		return s.shared.hold.withoutHeldSections(own), nil
 	}
 	refused := false

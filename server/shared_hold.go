@@ -15,8 +15,8 @@ import (
 	"qdrouter/transport"
 )
 
-// A clientHold makes new clients wait while a follower has no shared text. Their addresses would
-// otherwise get the default distribution, and keep it (CFG 2.8). The zero value holds nothing.
+// A clientHold makes clients wait while a follower has no shared text, which may say what their
+// addresses are (CFG B43). The zero value holds nothing.
 type clientHold struct {
 	released chan struct{} // nil = clients were never held
 	limit    *time.Timer   // for joinWaitSeconds; may be nil
@@ -59,6 +59,21 @@ func (h *clientHold) active() bool {
 	}
 }
 
+// holdLinks makes the router postpone the links that depend on the shared text, until the hold ends.
+func (s *Server) holdLinks() {
+	if !s.shared.hold.active() {
+		return
+	}
+	s.router.AwaitSharedText(true)
+	s.connecting.Go(func() {
+		select {
+		case <-s.shared.hold.released:
+			s.router.AwaitSharedText(false)
+		case <-s.quit:
+		}
+	})
+}
+
 // logHold says why clients wait, if they do. The caller holds s.reloading.
 func (s *Server) logHold() {
 	if s.shared.hold.active() {
@@ -81,9 +96,10 @@ func (h *clientHold) withoutHeldSections(own *config.Config) *config.Config {
 }
 
 // serveAfterHold is [transport.Incoming.Serve] for a listener's connection, which first waits for the
-// shared text. Interior routers do not wait, because the text may come through them.
+// shared text. Interior routers do not wait, because the text may come through them. Ordinary clients
+// wait only with the links that need the text; see holdLinks.
 func (s *Server) serveAfterHold(in *transport.Incoming, nc net.Conn, opened func()) *router.Failure {
-	if h := &s.shared.hold; h.active() && in.Options.Role != router.RoleInterRouter {
+	if h := &s.shared.hold; h.active() && in.Options.Role != router.RoleInterRouter && in.Options.Role != router.RoleNormal {
 		select {
 		case <-h.released:
 		case <-s.quit:

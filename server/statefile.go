@@ -117,7 +117,7 @@ func (s *Server) keepState() {
 	if !f.wanted {
 		return
 	}
-	f.stop, f.keepsEmpty = make(chan struct{}), s.cfg.Router().Has(attrStateDir)
+	f.stop, f.keepsEmpty = make(chan struct{}), f.keepsEmpty || s.cfg.Router().Has(attrStateDir)
 	if f.keepsEmpty {
 		f.directoryChanged()
 	}
@@ -173,15 +173,15 @@ func (s *Server) closeState() {
 // saveState brings the file up to date, and reports whether it could. It logs each new problem.
 func (s *Server) saveState() bool {
 	f := &s.state
-	snapshot, running := s.router.SaveDirectory()
+	snapshot, isDue := s.router.SaveDirectory()
 	var err error
 	switch {
-	case !running:
+	case !isDue:
 	case snapshot == nil:
 		if f.path != "" && !f.foreign {
 			_ = os.Remove(f.path) // what it has is then forgotten again after a restart
 			if f.keepsEmpty {
-				_ = writeState(f.path, snapshot.Bytes()) // without it, the next start only delays some releases
+				_ = writeState(f.path, snapshot.Bytes()) // without it, the next start is only more cautious
 			}
 		}
 	case f.path == "":

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/tests/freeport"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
