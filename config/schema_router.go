@@ -112,7 +112,7 @@ var routerTypes = []EntityType{
 			{Name: "drainTimeoutSeconds", Type: Integer, Create: true, New: true,
 				Description: "time after which a draining router exits even if clients remain, 1 to 3600 seconds. Defaults to 30"},
 			{Name: "joinWaitSeconds", Type: Integer, Create: true, New: true,
-				Description: "time after the start for which new clients wait until another router has reported the network's queues and topics, 1 to 3600 seconds. If not set, they wait for up to 10 seconds, and only for the neighbours that are connected or, if the router remembers another router's broker, for the first to connect. Not valid in standalone mode"},
+				Description: "time after the start for which new clients wait until another router has reported the network's queues and topics, 1 to 3600 seconds. If not set, they wait for up to 10 seconds, and only for the neighbours that are connected or, if the router remembers another router's broker, for the first to connect. At a new router with a broker or a shared file, the clients of unknown names wait without a limit unless this is set. Not valid in standalone mode"},
 			{Name: "stateDir", Type: Path, Create: true, New: true,
 				Description: "state directory, for the router's generated id, the default stores of brokers without a dataDir, and the state file with the network's queues and topics. Defaults to $STATE_DIRECTORY, or else ~/.local/state/qdrouter. If it is set, all changes of management requests last through a restart"},
 			{Name: "stateFile", Type: String, Wire: "string", Nullable: true, New: true,

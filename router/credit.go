@@ -164,9 +164,19 @@ func (a *addressEntry) waitIfUnreachable(in *inLink) bool {
 	if a.reachable() || (!in.fallback && a.deliverable()) {
 		return false
 	}
+	w.addLocked(in)
+	return true
+}
+
+func (w *waitingLinks) add(in *inLink) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.addLocked(in)
+}
+
+func (w *waitingLinks) addLocked(in *inLink) {
 	w.links = append(w.links, in)
 	in.waitingIndex = len(w.links)
-	return true
 }
 
 // take removes up to n links and reports whether more remain.

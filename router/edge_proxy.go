@@ -23,6 +23,7 @@ type addressProxy struct {
 	receiver  proxyLink
 	sender    proxyLink
 	reachable bool // the interior router reports a destination beyond this router
+	reported  bool // the interior router has reported on the present sender, or refused it
 	flushing  bool // a timer checks whether the sender still has a backlog
 }
 
@@ -35,11 +36,37 @@ type proxyLink struct {
 	refusal *amqp.Error // why the interior router has ended the latest link; nil once it accepts one
 }
 
+// getsProxy reports whether an edge router represents the address at its interior router. That is
+// true only of clients' mobile addresses (IR 6.3, EDGE 3.1).
+func (a *addressEntry) getsProxy() bool {
+	return a.key.Class() == address.Mobile && a.endpoint == nil && len(a.subs) == 0 && !isEdgeService(a.key.Text())
+}
+
+// awaitsReport reports whether a client's new sender to a multicast address must wait for credit
+// until the interior router has said whether there are consumers elsewhere. Its first messages would
+// otherwise reach only the local ones (EDGE 3.4a). Qpid Dispatch does not report a lack of consumers.
+// e is nil at an interior router.
+func (e *edge) awaitsReport(a *addressEntry, in *inLink) bool {
+	if e == nil || a.distribution() != Multicast || !a.getsProxy() || !in.conn.servesClients() {
+		return false
+	}
+	uplink, p := e.active(), e.proxies[a]
+	return uplink != nil && uplink.exchangesLists() && (p == nil || !p.reported)
+}
+
+// endAwaitingReport gives credit to the senders that awaitsReport has held back.
+func (p *addressProxy) endAwaitingReport() {
+	if !p.reported {
+		p.reported = true
+		p.e.core.postCall(func(co *core) { co.resumeSenders(p.a) })
+	}
+}
+
 // reconcileAddress attaches or detaches the links that represent the address a at the interior
 // router: a receiver while a has local consumers, and a sender while it has local producers.
 func (e *edge) reconcileAddress(a *addressEntry) {
-	if a.key.Class() != address.Mobile || a.endpoint != nil || len(a.subs) > 0 || isEdgeService(a.key.Text()) {
-		return // only clients' mobile addresses get proxies (IR 6.3, EDGE 3.1)
+	if !a.getsProxy() {
+		return
 	}
 	p := e.proxies[a]
 	others := 0 // the proxy's own sender does not count as a local consumer
@@ -129,6 +156,7 @@ func (p *addressProxy) reset() {
 	for _, l := range [...]*proxyLink{&p.receiver, &p.sender} {
 		l.Reconciler, l.link = edgeproto.Reconciler{}, nil
 	}
+	p.endAwaitingReport()
 }
 
 // perform carries out the Reconciler's next action: it attaches or detaches the link, or schedules
@@ -141,7 +169,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 		link := l.link
 		l.link = nil
 		if l == &l.p.sender {
-			l.p.reachable = false
+			l.p.reachable, l.p.reported = false, false
 		}
 		link.Detach(!l.p.leavesSeenMessages(link), nil) // a closing detach says that no consumer has seen the unsettled deliveries (EDGE 3.10)
 		l.perform(l.Removed())
@@ -236,6 +264,7 @@ func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 	l.link, l.refusal = nil, err
 	if l == &l.p.sender {
 		l.p.reachable = false
+		l.p.endAwaitingReport()
 	}
 	link.Detach(closed, nil)
 	l.perform(l.Refused())
@@ -260,6 +289,9 @@ func (e *edge) setReachable(key address.Key, reachable bool) {
 			delete(e.stale.addresses, p.a)
 		}
 		p.updateBinding()
+		if p.sender.link != nil { // otherwise the report is about an earlier sender
+			p.endAwaitingReport()
+		}
 	}
 }
 

@@ -289,12 +289,14 @@ func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 	co.waypoints.linkBound(&in.link, a)
 	awaitsWaypoint := in.fallback && co.catalog.IsNamed(a.key) // the messages are for a queue, and must not go to the fallback
 	acceptsMessages := (a.deliverable() && !awaitsWaypoint) || a.exchange != nil
-	if acceptsMessages || !a.waitIfUnreachable(in) {
+	if co.edge.awaitsReport(a, in) {
+		a.waiting.add(in)
+	} else if acceptsMessages || !a.waitIfUnreachable(in) {
 		lc.returnCredit(in, in.capacity)
-	} else {
-		in.credit.Add(in.capacity)
-		in.credit.Hold(credit.NoConsumer)
+		return
 	}
+	in.credit.Add(in.capacity)
+	in.credit.Hold(credit.NoConsumer)
 }
 
 // bindConsumer binds an out-link to its address and unlocks lc. It then resumes the address's

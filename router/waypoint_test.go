@@ -24,12 +24,13 @@ func TestWaypointRefusesWhatItWouldIgnore(t *testing.T) {
 		{name: "selector", address: "way", source: selecting("k = 1"), refused: "a selector"},
 		{name: "blank selector", address: "way", source: selecting(" ")},
 		{name: "browser", address: "way", source: copying, refused: "browsing"},
-		{name: "JMS subscriber", address: "way", source: amqp.Source{DistributionMode: "copy", Capabilities: amqp.AppendSymbol(nil, "topic")}},
-		{name: "durable subscriber", address: "way", source: amqp.Source{DistributionMode: "copy", Durable: amqp.Some[uint32](2), ExpiryPolicy: "never"}},
+		{name: "JMS subscriber", address: "way", source: amqp.Source{DistributionMode: "copy", Capabilities: amqp.AppendSymbol(nil, "topic")}, refused: "a subscriber"},
+		{name: "durable receiver", address: "way", source: amqp.Source{Durable: amqp.Some[uint32](2), ExpiryPolicy: "never"}},
+		{name: "durable browser", address: "way", source: amqp.Source{DistributionMode: "copy", Durable: amqp.Some[uint32](2), ExpiryPolicy: "never"}, refused: "browsing"},
 		{name: "multicast subscriber", address: "news", source: copying},
 		{name: "multicast selector", address: "news", source: selecting("k = 1"), refused: "a selector"},
-		{name: "selector at an ordinary address", address: "plain", source: selecting("k = 1")},
-		{name: "browser at an ordinary address", address: "other", source: copying},
+		{name: "selector at an ordinary address", address: "plain", source: selecting("k = 1"), refused: "a selector"},
+		{name: "browser at an ordinary address", address: "other", source: copying, refused: "browsing"},
 		{name: "before the first neighbour", address: "way", source: copying, isolated: true},
 		{name: "before the first neighbour, then a message", address: "way", source: copying, isolated: true, message: true, refused: "browsing"},
 		{name: "before the first neighbour, with an autolink", address: "way", source: copying, isolated: true, autoLink: true, refused: "browsing"},
@@ -60,9 +61,9 @@ func TestWaypointRefusesWhatItWouldIgnore(t *testing.T) {
 			}
 			got := ""
 			if e.detach != nil {
-				got, _, _ = strings.Cut(e.detach.Error.Description, " is not supported")
+				got = e.detach.Error.Description
 			}
-			if got != tt.refused {
+			if (got == "") != (tt.refused == "") || !strings.Contains(got, tt.refused) {
 				t.Errorf("refused %q, want %q", got, tt.refused)
 			}
 		})

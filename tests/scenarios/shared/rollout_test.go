@@ -142,7 +142,6 @@ func TestRefusedCopyAdvisesACorrection(t *testing.T) {
 		KillAndWait(hub)
 		KillAndWait(shop)
 		shop.Sections = append(shop.Sections, "queue { name: b; forwardTo: a }\n")
-		shop.Settings = Attributes{"joinWaitSeconds": 5} // otherwise the test's own client waits for the shared file
 		Start(shop)
 		shop.AwaitLog("is refused")
 		problems := shop.Problems()
