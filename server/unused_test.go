@@ -114,12 +114,24 @@ var listenerCases = map[string]attributeCase{
 		x.attachReceiver()
 		return strings.Contains(fmt.Sprint(x.r.router.Links()), "M0acme/q")
 	}},
-	"rejectUndelivered": {value: true, applied: func(x *socketTrial) bool {
-		x.attachSender("")
-		x.send()
-		d, _ := awaitFrame(x, func(*amqp.Disposition, uint16) bool { return true })
-		return strings.Contains(string(d.State), "qd:released")
-	}},
+	"rejectUndelivered": {
+		value: true,
+		sections: func(x *socketTrial) string {
+			if x.role != "broker" {
+				return ""
+			}
+			return section("queue", "name: q", "maxCount: 1", "limitPolicy: release")
+		},
+		applied: func(x *socketTrial) bool {
+			if x.role == "broker" { // only a full queue releases a message there
+				x.r.enqueue("q", 1)
+			}
+			x.attachSender("")
+			x.send()
+			d, _ := awaitFrame(x, func(*amqp.Disposition, uint16) bool { return true })
+			return strings.Contains(string(d.State), "qd:released")
+		},
+	},
 	"streamMessages": {value: true, applied: func(x *socketTrial) bool {
 		x.attachReceiver()
 		x.attachSender("q")

@@ -22,15 +22,15 @@ func TestClientAttachedBeforeQueueExistsReachesIt(t *testing.T) {
 		t.Run(place, func(t *testing.T) {
 			queue := "late." + place
 			producer := access.Connect(t).Sender(Named, queue)
-			consumer := access.Connect(t).Receiver(queue, WithSelector("n >= 7"))
-			consumer.Grant(10)
+			access.Connect(t).ExpectRefused(queue, "a selector needs one", WithSelector("n >= 7"))
+			consumer := access.Connect(t).Receiver(queue)
+			consumer.Grant(3)
 
 			manager := host.Agent(t)
 			manager.Must("CREATE", "queue", queue, nil)
 			manager.Await("queue", queue, Attributes{"producerCount": 1, "consumerCount": 1})
 			producer.Put(Numbered(10)...)
-			Accept(consumer.Expect(Numbers(7, 10)...)...)
-			consumer.ExpectOnly()
+			Accept(consumer.Expect(Numbers(0, 3)...)...)
 			manager.Await("queue", queue, Attributes{"msgDepth": 7, "unsettled": 0})
 		})
 	}

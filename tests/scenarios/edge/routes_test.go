@@ -112,7 +112,9 @@ func TestAttachDuringAnOutage(t *testing.T) {
 			s := n.session()
 			sender, receiver := AttachSenders(s, c.address, 1)[0], s.RequestReceiver(c.address, WithSelector("kind = 'a'"))
 			time.Sleep(6 * time.Second)
-			if c.want == corrected {
+			if c.want == corrected { // the address counts as an ordinary one, which has no selectors
+				receiver.ExpectRefusalWith(amqp.ErrCondNotImplemented, "a selector needs one")
+				receiver = s.Receiver(c.address)
 				receiver.Grant(10)
 			}
 			heal()
