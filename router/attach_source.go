@@ -12,10 +12,11 @@ import (
 // An ordinary address stores no messages and applies no filters. This file refuses the receivers that
 // ask for more (RT E14a). Ignoring such a request would give a wrong result without an error.
 
-// An ordinaryNode is what decides which requests an address without an embedded queue or topic honours.
+// An ordinaryNode describes an address without an embedded queue or topic.
 type ordinaryNode struct {
 	name     string
 	dist     Distribution // with the new link's wish for a topic taken into account
+	dynamic  bool         // the router has generated the name for this receiver
 	waypoint bool         // the receivers share one link to an external broker
 }
 
@@ -40,7 +41,7 @@ func (n ordinaryNode) refusalOfSource(s *amqp.Source) *amqp.Error {
 	case selector != "":
 		return n.lacks(amqp.ErrCondNotImplemented, "a selector", "queue")
 	case queuelink.NamesTopic(s) && !multicast:
-		return errNotMulticast(n.name, n.dist)
+		return errBySection(n.name, n.dist)
 	case s.DistributionMode == "copy" && (!multicast || s.Capabilities.HasSymbol(queuelink.CapQueue)):
 		return n.lacks(amqp.ErrCondNotImplemented, "browsing", "queue")
 	}
@@ -54,15 +55,30 @@ func (n ordinaryNode) lacks(condition amqp.Symbol, request, kind string) *amqp.E
 	case n.waypoint:
 		condition, text = amqp.ErrCondNotImplemented, fmt.Sprintf(
 			"%s is not supported on %q: it is a waypoint, whose receivers share one link to the broker. Use a linkRoute or a %s section for this address", request, n.name, kind)
+	case n.dynamic:
+		text = fmt.Sprintf("%s needs a %s, and a dynamic source is only a reply address: use a temporary %[2]s", request, kind)
 	case strings.HasPrefix(n.name, address.Temporary):
-		text = fmt.Sprintf("%s needs a %s, and the temporary address %q is none: add a broker section to a router, to host temporary queues and topics", request, kind, n.name)
+		text = fmt.Sprintf("%s needs a %s, and the temporary address %q is no %[2]s: add a broker section to a router, to host temporary queues and topics", request, kind, n.name)
 	}
 	return &amqp.Error{Condition: condition, Description: text}
 }
 
-func errNotMulticast(name string, dist Distribution) *amqp.Error {
+func errBySection(name string, dist Distribution) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
-		"a subscriber needs every message, but the address %q is configured as %v: use another name, or give its address section distribution: multicast", name, dist)}
+		"a subscriber needs every message, but an address section makes %q %v: use another name, or give that section distribution: multicast", name, dist)}
+}
+
+func errTwoKinds(name string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
+		"%q cannot be used both as a queue and as a topic: give the two different names, and check the address sections of all routers", name)}
+}
+
+// errNotMulticast returns why a subscriber cannot stay at an address that has the distribution dist.
+func (co *core) errNotMulticast(key address.Key, dist Distribution) *amqp.Error {
+	if _, isConfigured := co.sectionDistribution(key); isConfigured {
+		return errBySection(key.Text(), dist)
+	}
+	return errTwoKinds(key.Text())
 }
 
 // checkRequest returns why a client's link cannot attach to the ordinary address that v names, or nil.
@@ -72,13 +88,13 @@ func errNotMulticast(name string, dist Distribution) *amqp.Error {
 // is then stored in lateRefusal until the link's first message.
 func (co *core) checkRequest(l *link, a *amqp.Attach, v attachDecision) *amqp.Error {
 	at, name := co.table[v.key], v.key.Text()
-	n := ordinaryNode{name: name, dist: v.dist, waypoint: v.key.Class() == address.Mobile && co.isWaypoint(name)}
+	n := ordinaryNode{name: name, dist: v.dist, dynamic: v.dynamicAddress != "", waypoint: v.key.Class() == address.Mobile && co.isWaypoint(name)}
 	if at != nil {
 		n.dist = at.distribution()
 	}
 	if _, isConfigured := co.sectionDistribution(v.key); !isConfigured && v.key.Class() == address.Mobile {
-		if err := checkOneKind(at, l); err != nil {
-			return err
+		if at != nil && co.mixesKinds(at, l) {
+			return errTwoKinds(name)
 		}
 		if l.wish == topicNode {
 			n.dist = Multicast
@@ -98,19 +114,11 @@ func (co *core) checkRequest(l *link, a *amqp.Attach, v attachDecision) *amqp.Er
 	return refusal
 }
 
-// checkOneKind refuses the link l if this router's clients would then use the unconfigured address at
-// both as a topic and as a queue. Each of the queue's consumers would get every message. at may be nil.
-func checkOneKind(at *addressEntry, l *link) (err *amqp.Error) {
-	consumesQueue := func(l *link) bool { return l.out != nil && l.wish == queueNode }
-	mayConflict := at != nil && ((l.wish == topicNode && at.distribution() != Multicast) || (consumesQueue(l) && at.spread.asked))
-	if !mayConflict {
-		return nil
+// mixesKinds reports whether the new link l asks for a topic where the network refuses that, or would
+// end this router's subscribers by consuming as from a queue. The address at is unconfigured.
+func (co *core) mixesKinds(at *addressEntry, l *link) bool {
+	if l.wish == topicNode {
+		return at.distribution() != Multicast && co.refusesTopic(at)
 	}
-	at.eachLink(func(_ *addressEntry, other *link) {
-		if err == nil && ((l.wish == topicNode && consumesQueue(other)) || (consumesQueue(l) && other.wish == topicNode)) {
-			err = &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
-				"clients cannot use %q both as a queue and as a topic: give the two different names", at.key.Text())}
-		}
-	})
-	return err
+	return l.wish == queueNode && l.out != nil && at.spread.subscribers > 0 && at.spread.queueConsumers == 0 && at.spread.usual != Multicast
 }

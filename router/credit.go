@@ -346,6 +346,7 @@ func (r *Router) grantMemoryWaiters() {
 // routed link, both are passed on to the other side.
 func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	fh.locked.noteAnswer(l, f, fh.reader.b.now)
+	fh.noteJoinStage(f, fh.reader.b)
 	switch k := l.Owner.(type) {
 	case *outLink:
 		k.noteMulticastReport(f, fh.reader.b)

@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -13,26 +14,41 @@ import (
 // The first of these applies:
 //
 //  1. The distribution in this router's address section.
-//  2. Multicast, if a client has asked for a topic or another router has the address as multicast.
-//  3. The default, or the distribution of the router that first reported a consumer.
+//  2. Multicast, if another router reports that.
+//  3. Multicast, while a link here asks for a topic, unless the network refuses that; see refusesTopic.
+//  4. The default, or the distribution of the router that first reported a consumer.
 //
-// The causes of rule 2 outlast their links and routers, so that a restart does not make consumers
-// share the messages. They are counted again when a router takes its word back or a section changes.
 // distribution_report.go has what the routers tell each other.
+
+// publisherLinger is how long a publisher's request for a topic outlasts its link. Many programs open
+// a link for each message, and other routers need a moment to learn of a request.
+const publisherLinger = time.Minute
 
 // distributionState has the inputs of an entry's distribution besides its section. The core owns it.
 type distributionState struct {
-	usual    Distribution // the distribution by rule 3
-	asked    bool         // a client or an edge router of this router has asked for multicast
-	heard    bool         // another interior router, or an edge router's uplink, has reported multicast
-	insisted bool         // this router announces the address's marker
+	usual Distribution // the distribution by rule 4
+
+	// The attached links that ask for a kind of node. An edge router's proxy link counts as one.
+	subscribers    int32
+	publishers     int32
+	queueConsumers int32
+	linger         *Timer // runs for publisherLinger after a publisher has left
+
+	// heard is set if another interior router, or an edge router's uplink, reports multicast. It
+	// outlasts a router that is lost, so that its restart does not make consumers share the messages.
+	heard  bool
+	marker nodeWish // what this router's marker for the address says; anyNode = it announces none
+}
+
+func (s *distributionState) asksForTopic() bool {
+	return s.subscribers+s.publishers > 0 || s.linger != nil
 }
 
 // distributions is the core's state for the distributions of all addresses.
 type distributions struct {
-	markers map[address.Key]int // how many other routers announce each address's marker
-	holds   int                 // the reloads in progress, which delay the effect of changed sections
-	changed []*AddressConfig    // the sections that were added or removed meanwhile
+	markers map[address.Key]map[*node]nodeWish // the markers that other routers announce
+	holds   int                                // the reloads in progress, which delay the effect of changed sections
+	changed []*AddressConfig                   // the sections that were added or removed meanwhile
 }
 
 // A nodeWish is the kind of node for which a client's link asks.
@@ -82,9 +98,16 @@ func (co *core) hasVariableDistribution(a *addressEntry) bool {
 	return !co.catalog.InUse() || !co.catalog.MayServe(a.key.Text()) || co.isWaypoint(a.key.Text())
 }
 
-// ownDistribution returns the distribution that an entry has without the reports of other routers.
-// Only that is announced, so that a report cannot keep itself alive through its echo. wantsMulticast
-// is set if the distribution is multicast by a section or a request, and not by default.
+// refusesTopic reports whether requests for a topic are void at an entry. That is so while any consumer
+// in the network asks for a queue, because each such consumer would otherwise get every message. It is
+// also so if another router's section gives the address a different distribution.
+func (co *core) refusesTopic(a *addressEntry) bool {
+	return a.spread.queueConsumers > 0 || co.isReported(a, queueNode)
+}
+
+// ownDistribution returns the distribution that an entry has without other routers' reports of
+// multicast. Only that is announced, or else two routers would keep confirming each other's report.
+// wantsMulticast is set if the distribution is multicast by a section or a request, and not by default.
 func (co *core) ownDistribution(a *addressEntry) (dist Distribution, wantsMulticast bool) {
 	if !co.hasVariableDistribution(a) {
 		return a.distribution(), false
@@ -92,7 +115,7 @@ func (co *core) ownDistribution(a *addressEntry) (dist Distribution, wantsMultic
 	if dist, ok := co.sectionDistribution(a.key); ok {
 		return dist, dist == Multicast
 	}
-	if a.spread.asked {
+	if a.spread.asksForTopic() && !co.refusesTopic(a) {
 		return Multicast, true
 	}
 	return a.spread.usual, false
@@ -113,36 +136,76 @@ func (co *core) reviseDistribution(a *addressEntry) {
 	co.reportDistribution(a)
 }
 
-// passDistribution acts on a link whose address has a new distribution. It ends a subscriber that
-// would now get only a share of the messages, and tells an edge router.
+// passDistribution acts on a link whose address has a new distribution. It tells an edge router, and
+// ends a client's subscriber that would now get only a share of the messages.
 func (co *core) passDistribution(a *addressEntry, l *link) {
-	if l.out != nil && l.wish == topicNode && a.distribution() != Multicast {
-		co.postCall(func(co *core) { co.detachReceiver(l.out, errNotMulticast(a.key.Text(), a.distribution())) })
+	switch {
+	case l.conn.opts.Role == RoleEdge:
+		co.tellEdge(a, l)
+	case l.out != nil && l.wish == topicNode && a.distribution() != Multicast:
+		refusal := co.errNotMulticast(a.key, a.distribution())
+		co.postCall(func(co *core) { co.detachReceiver(l.out, refusal) })
 	}
-	co.tellEdge(a, l)
 }
 
-// askForMulticast records that a client or an edge router wants an entry to be multicast.
-func (co *core) askForMulticast(a *addressEntry) {
-	if !a.spread.asked {
-		a.spread.asked = true
+// counterOf returns the count in s to which the link l belongs, or nil.
+func (s *distributionState) counterOf(l *link) *int32 {
+	switch {
+	case l.wish == topicNode && l.out != nil:
+		return &s.subscribers
+	case l.wish == topicNode:
+		return &s.publishers
+	case l.wish == queueNode && l.out != nil:
+		return &s.queueConsumers
+	}
+	return nil
+}
+
+// addWish applies the kind of node for which the link l asks to its entry, until removeWish is called.
+func (co *core) addWish(a *addressEntry, l *link) {
+	count := a.spread.counterOf(l)
+	if count == nil {
+		return
+	}
+	l.wishedAt = a
+	if *count++; *count > 1 {
+		return
+	}
+	if l.wish == queueNode {
+		co.reviewReports(a) // a lost router's report must not duplicate this consumer's messages
+	} else {
 		co.reviseDistribution(a)
 	}
 }
 
-// recountMulticast forgets the causes of multicast that no longer exist, and revises the entry.
-func (co *core) recountMulticast(a *addressEntry) {
+// removeWish undoes addWish, if that has counted the link. lingers says that a publisher's request
+// stays in force for publisherLinger.
+func (co *core) removeWish(l *link, lingers bool) {
+	a := l.wishedAt
+	if a == nil {
+		return
+	}
+	l.wishedAt = nil
 	s := &a.spread
-	s.asked = false
-	a.eachLink(func(_ *addressEntry, l *link) {
-		s.asked = s.asked || l.wish == topicNode || (l.reportsMulticast.Load() && co.edge == nil)
-	})
-	if co.edge != nil {
-		s.heard = co.edge.hearsMulticast(a, s.heard)
-	} else {
-		s.heard = co.distributions.markers[a.key] > 0 || slices.ContainsFunc(a.remotes, func(n *node) bool { return n.mapped[a.key] == Multicast })
+	count := s.counterOf(l)
+	if *count--; *count > 0 {
+		return
+	}
+	if count == &s.publishers && lingers {
+		s.stopLingering()
+		s.linger = co.after(publisherLinger, func() {
+			s.linger = nil
+			co.reviseDistribution(a)
+		})
 	}
 	co.reviseDistribution(a)
+}
+
+func (s *distributionState) stopLingering() {
+	if s.linger != nil {
+		s.linger.Stop()
+		s.linger = nil
+	}
 }
 
 // eachLink calls visit for the producers and consumers that are bound to the entry.
@@ -156,7 +219,7 @@ func (a *addressEntry) eachLink(visit func(*addressEntry, *link)) {
 }
 
 // noteSectionChange applies an added or removed address section to the addresses in use. During a
-// reload that waits for the end, because an edit removes the section before it adds the new one.
+// reload the change is applied at the end, because an edit removes the section before it adds the new one.
 func (co *core) noteSectionChange(cfg *AddressConfig) {
 	co.distributions.changed = append(co.distributions.changed, cfg)
 	co.applySectionChanges()
@@ -190,7 +253,9 @@ func (co *core) applySectionChanges() {
 	for _, a := range affected {
 		if a != nil {
 			a.spread.usual = co.defaultDistributionOf(a.key)
-			co.recountMulticast(a)
+			a.spread.heard = a.spread.heard && co.edge != nil
+			a.spread.stopLingering()
+			co.reviewReports(a)
 		}
 	}
 }

@@ -10,11 +10,12 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// This file tells other routers that an address is multicast, and takes their reports (RT F6a).
+// This file tells other routers whether an address is multicast, and takes their reports (RT F6a). A
+// report is a nodeWish: topicNode says multicast, and queueNode refuses the requests for that.
 //
-// An interior router announces its own distribution as the hint of an address that has consumers. If
-// it has none, and sees a hint that is not multicast, it announces the address's marker instead. Between
-// an edge router and its interior router, each proxy link has the flow property qd.multicast.
+// An interior router reports in the hint of an address that has consumers. Where a hint cannot say it,
+// the router announces the address's marker. Between an edge router and its interior router, the flows
+// of each proxy link carry the report in the property qd.multicast.
 
 // markerPrefix starts a marker, which is announced like an address. No client can name its phase.
 const markerPrefix = string(address.Mobile) + "m"
@@ -25,8 +26,8 @@ func markerOf(key address.Key) string { return markerPrefix + string(key[1:]) }
 func (co *core) reportDistribution(a *addressEntry) {
 	if co.edge != nil {
 		if p := co.edge.proxies[a]; p != nil {
-			p.receiver.reportMulticast()
-			p.sender.reportMulticast()
+			p.receiver.reportWish()
+			p.sender.reportWish()
 		}
 	} else if co.linkState != nil {
 		co.announceHint(a)
@@ -34,70 +35,145 @@ func (co *core) reportDistribution(a *addressEntry) {
 	}
 }
 
+// wishOfHint returns the report in the hint of an address or marker.
+func wishOfHint(hint linkstate.Treatment) nodeWish {
+	switch hint {
+	case linkstate.TreatMulticast:
+		return topicNode
+	case linkstate.TreatQueue:
+		return queueNode
+	}
+	return anyNode
+}
+
 // announceHint announces an entry that has a local consumer.
 func (co *core) announceHint(a *addressEntry) {
-	if a.advertised {
-		dist, _ := co.ownDistribution(a)
-		co.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(dist)})
+	if !a.advertised {
+		return
 	}
+	dist, _ := co.ownDistribution(a)
+	hint := treatmentOf(dist)
+	if dist == Balanced && a.spread.queueConsumers > 0 {
+		if _, isConfigured := co.sectionDistribution(a.key); !isConfigured {
+			hint = linkstate.TreatQueue
+		}
+	}
+	co.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: hint})
 }
 
-// announceMarker announces or withdraws the marker of an entry.
+// markerFor returns what the marker of an entry must say. A marker is for the routers that have
+// consumers, and is needed only if they disagree with this router.
+func (co *core) markerFor(a *addressEntry) nodeWish {
+	if len(a.remotes) == 0 || (a.distribution() != Multicast && !a.spread.heard) || !co.hasVariableDistribution(a) {
+		return anyNode
+	}
+	if a.distribution() != Multicast { // only a section overrides another router's report
+		return queueNode
+	}
+	disagrees := func(n *node) bool { return n.mapped[a.key] != topicNode }
+	if _, wants := co.ownDistribution(a); wants && !a.advertised && slices.ContainsFunc(a.remotes, disagrees) {
+		return topicNode
+	}
+	return anyNode
+}
+
+// announceMarker announces, changes or withdraws the marker of an entry.
 func (co *core) announceMarker(a *addressEntry) {
-	insists := a.distribution() == Multicast && !a.advertised && slices.ContainsFunc(a.remotes, func(n *node) bool { return n.mapped[a.key] != Multicast })
-	if insists {
-		_, insists = co.ownDistribution(a)
-	}
-	if insists == a.spread.insisted {
+	marker := co.markerFor(a)
+	if marker == a.spread.marker {
 		return
 	}
-	if a.spread.insisted = insists; !insists {
+	switch a.spread.marker = marker; marker {
+	case anyNode:
 		co.stepLinkState(linkstate.LocalRemoved{Key: markerOf(a.key)})
-		return
+	case queueNode:
+		co.stepLinkState(linkstate.LocalAdded{Key: markerOf(a.key), Treatment: linkstate.TreatQueue})
+	case topicNode:
+		co.stepLinkState(linkstate.LocalAdded{Key: markerOf(a.key), Treatment: linkstate.TreatMulticast})
+		co.stepLinkState(linkstate.AnnounceNow{}) // this router's senders are about to get credit
 	}
-	co.stepLinkState(linkstate.LocalAdded{Key: markerOf(a.key), Treatment: linkstate.TreatMulticast})
-	co.stepLinkState(linkstate.AnnounceNow{}) // this router's senders are about to get credit
 }
 
-// learnMarker records that the router n announces a marker, or has withdrawn it. It returns false if
-// the announced key is no marker.
-func (co *core) learnMarker(announced string, n *node, has bool) bool {
+// learnMarker records what the marker of the router n says, where anyNode means that n has withdrawn
+// it. It returns false if the announced key is no marker.
+func (co *core) learnMarker(announced string, n *node, report nodeWish) bool {
 	rest, isMarker := strings.CutPrefix(announced, markerPrefix)
 	if !isMarker {
 		return false
 	}
 	key := address.Key(string(address.Mobile) + rest)
-	co.setMarker(key, n, has)
-	switch a := co.table[key]; {
-	case a == nil:
-	case has:
-		co.hearMulticast(a)
-	default:
-		co.recountMulticast(a)
+	former := co.distributions.markers[key][n]
+	if report == anyNode {
+		removeFromSet(co.distributions.markers, key, n)
+	} else {
+		addToSet(co.distributions.markers, key, n, report)
 	}
+	co.noteReport(co.table[key], former, report)
 	return true
 }
 
-func (co *core) setMarker(key address.Key, n *node, has bool) {
-	markers := co.distributions.markers
-	switch _, had := n.markers[key]; {
-	case has && !had:
-		n.markers[key] = struct{}{}
-		markers[key]++
-	case had && !has:
-		delete(n.markers, key)
-		if markers[key]--; markers[key] == 0 {
-			delete(markers, key)
+// forgetMarkers removes the markers of a router that is lost.
+func (co *core) forgetMarkers(n *node) {
+	for key, markers := range co.distributions.markers {
+		if markers[n] != anyNode {
+			removeFromSet(co.distributions.markers, key, n)
+			if a := co.table[key]; a != nil {
+				co.reviseDistribution(a)
+			}
 		}
 	}
 }
 
-// hearMulticast records another router's report that an entry is multicast.
-func (co *core) hearMulticast(a *addressEntry) {
-	if !a.spread.heard {
+// noteReport applies another router's changed report about the entry a, which may be nil.
+func (co *core) noteReport(a *addressEntry, former, report nodeWish) {
+	switch {
+	case a == nil || former == report:
+	case report == topicNode:
 		a.spread.heard = true
 		co.reviseDistribution(a)
+	case former == topicNode || (report == queueNode && a.spread.heard):
+		co.postCall(func(co *core) { co.reviewReports(a) }) // the same update may replace a hint by a marker
+	default:
+		co.reviseDistribution(a)
 	}
+}
+
+// isReported reports whether another router now gives this report about an entry.
+func (co *core) isReported(a *addressEntry, report nodeWish) bool {
+	if co.edge != nil {
+		p := co.edge.proxies[a]
+		return p != nil && (p.receiver.says(report) || p.sender.says(report))
+	}
+	for _, marker := range co.distributions.markers[a.key] {
+		if marker == report {
+			return true
+		}
+	}
+	return slices.ContainsFunc(a.remotes, func(n *node) bool { return n.mapped[a.key] == report })
+}
+
+// reviewReports forgets a report of multicast that no router gives any longer, and revises the entry.
+// A router with a section remembers it, so that its refusal and the refused request do not alternate.
+// So does an edge router while it has no proxy link on which to hear it.
+func (co *core) reviewReports(a *addressEntry) {
+	_, remembers := co.sectionDistribution(a.key)
+	if co.edge != nil {
+		p := co.edge.proxies[a]
+		remembers = p == nil || (p.receiver.link == nil && p.sender.link == nil)
+	}
+	a.spread.heard = co.isReported(a, topicNode) || (a.spread.heard && remembers)
+	co.reviseDistribution(a)
+}
+
+// wishInProperties returns the report in the properties of a proxy link's flow or attach.
+func wishInProperties(properties amqp.Raw) nodeWish {
+	switch multicast, isStated := queuelink.MulticastOf(properties); {
+	case !isStated:
+		return anyNode
+	case multicast:
+		return topicNode
+	}
+	return queueNode
 }
 
 // noteMulticastReport reads the property qd.multicast of a flow between an edge router and its interior router.
@@ -105,20 +181,22 @@ func (l *link) noteMulticastReport(f *amqp.Flow, b *batch) {
 	if l.conn.opts.Role != RoleEdge {
 		return
 	}
-	reports := len(f.Properties) > 0 && queuelink.ReportsMulticast(f.Properties)
-	if reports == l.reportsMulticast.Load() {
+	report := wishInProperties(f.Properties)
+	if report == l.lastReport {
 		return
 	}
-	l.reportsMulticast.Store(reports)
+	l.lastReport = report
 	b.post(event{kind: eventCall, call: func(co *core) {
-		switch a := l.proxiedEntry(); {
-		case a == nil:
-		case !reports:
-			co.recountMulticast(a)
+		a, former := l.proxiedEntry(), l.wish
+		switch {
 		case co.edge != nil:
-			co.hearMulticast(a)
-		default:
-			co.askForMulticast(a)
+			l.wish = report
+			co.noteReport(a, former, report)
+		case a != nil:
+			co.removeWish(l, false)
+			l.wish = report
+			co.addWish(a, l)
+			co.tellEdge(a, l)
 		}
 	}})
 }
@@ -140,41 +218,60 @@ func (l *link) proxiedEntry() *addressEntry {
 	return l.out.addr
 }
 
-// tellEdge tells an edge router whether the address of its proxy link l is multicast. It ignores
-// other links.
+// reportToEdge returns what an interior router reports on the proxy link l of an edge router. It
+// refuses a topic only if that edge router asks for one.
+func reportToEdge(a *addressEntry, l *link) nodeWish {
+	switch {
+	case a.distribution() == Multicast:
+		return topicNode
+	case l.wish == topicNode:
+		return queueNode
+	}
+	return anyNode
+}
+
+// tellEdge updates an interior router's report on an edge router's proxy link.
 func (co *core) tellEdge(a *addressEntry, l *link) {
-	if co.edge == nil && l.conn.opts.Role == RoleEdge {
-		co.setMulticast(l, a.distribution() == Multicast)
+	if co.edge == nil {
+		co.sendReport(l, reportToEdge(a, l))
 	}
 }
 
-// reportMulticast tells the interior router whether this edge router wants the address to be multicast.
-func (l *proxyLink) reportMulticast() {
+// wish returns what an edge router reports on a proxy link. That does not depend on the interior
+// router's answer, or else a refusal and the refused request would alternate.
+func (l *proxyLink) wish() nodeWish {
+	co, a := l.p.e.core, l.p.a
+	switch dist, isConfigured := co.sectionDistribution(a.key); {
+	case !co.hasVariableDistribution(a), isConfigured && dist != Multicast:
+	case isConfigured:
+		return topicNode
+	case a.spread.queueConsumers > 0:
+		return queueNode
+	case a.spread.asksForTopic():
+		return topicNode
+	}
+	return anyNode
+}
+
+// reportWish updates an edge router's report on a proxy link.
+func (l *proxyLink) reportWish() {
 	if l.link != nil {
-		l.p.e.core.setMulticast(l.link.link, l.wantsMulticast())
+		l.p.e.core.sendReport(l.link.link, l.wish())
 	}
 }
 
-func (l *proxyLink) wantsMulticast() bool {
-	_, wants := l.p.e.core.ownDistribution(l.p.a)
-	return wants
-}
+// says reports whether the interior router gives this report on the proxy link.
+func (l *proxyLink) says(report nodeWish) bool { return l.link != nil && l.link.wish == report }
 
-func (co *core) setMulticast(l *link, multicast bool) {
+func (co *core) sendReport(l *link, report nodeWish) {
 	co.withConnLocked(l.conn, func(lc *lockedConn, _ *batch) {
 		if !lc.dead && !l.closed {
-			queuelink.SetMulticast(l.amqp, multicast)
+			report.setOn(l.amqp)
 		}
 	})
 }
 
-// hearsMulticast reports whether the interior router has an entry as multicast. It returns former if
-// the entry has no proxy link.
-func (e *edge) hearsMulticast(a *addressEntry, former bool) bool {
-	p := e.proxies[a]
-	if p == nil || (p.receiver.link == nil && p.sender.link == nil) {
-		return former
-	}
-	reports := func(l *Link) bool { return l != nil && l.reportsMulticast.Load() }
-	return reports(p.receiver.link) || reports(p.sender.link)
+// setOn makes the flows of a proxy link carry the report. The link's connection must be locked.
+func (report nodeWish) setOn(l *amqp.Link) {
+	queuelink.SetMulticast(l, report == topicNode, report != anyNode)
 }

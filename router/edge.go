@@ -274,8 +274,8 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	if source.Address.V == edgeTracking {
 		a.DesiredCapabilities, a.OfferedCapabilities = trackingCapabilities, amqp.AppendSymbol(nil, capSettlesFirst)
 	}
-	if proxy, ok := owner.(*proxyLink); ok && proxy.wantsMulticast() {
-		a.Properties = queuelink.MulticastProperties
+	if proxy, ok := owner.(*proxyLink); ok && proxy.wish() != anyNode {
+		a.Properties = queuelink.MulticastProperties(proxy.wish() == topicNode)
 	}
 	link, err := (&Core{e.core}).Attach(e.active(), class, a, owner)
 	if err != nil {

@@ -54,6 +54,20 @@ func (e *edge) awaitsReport(a *addressEntry, in *inLink) bool {
 	return uplink != nil && uplink.exchangesLists() && (p == nil || !p.reported)
 }
 
+// reportPatience bounds the wait of awaitsReport, so that a silent uplink does not stop local traffic.
+const reportPatience = time.Second
+
+// awaitReport withholds the first credit of a sender for which awaitsReport is true.
+func (e *edge) awaitReport(a *addressEntry, in *inLink) {
+	a.waiting.add(in)
+	e.core.after(e.active().withRoundTrips(reportPatience), func() {
+		if p := e.proxies[a]; p != nil && p.sender.link != nil {
+			p.endAwaitingReport()
+		}
+		e.core.resumeSenders(a)
+	})
+}
+
 // endAwaitingReport gives credit to the senders that awaitsReport has held back.
 func (p *addressProxy) endAwaitingReport() {
 	if !p.reported {
@@ -207,7 +221,7 @@ func (l *proxyLink) attach() {
 	if l.link == nil {
 		l.perform(l.Refused())
 	}
-	l.reportMulticast()
+	l.reportWish()
 }
 
 // phaseCapability returns the terminus capability that gives the link the same phase at the

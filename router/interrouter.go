@@ -23,7 +23,7 @@ func (co *core) startRouting() {
 	empty := knownNodes{}
 	co.nodesView.Store(&empty)
 	co.nodes = make(map[string]*node)
-	co.distributions.markers = map[address.Key]int{}
+	co.distributions.markers = map[address.Key]map[*node]nodeWish{}
 	co.neighbourByLink = make(map[linkstate.LinkID]*neighbour)
 	if co.opts.Mode == Edge {
 		co.startEdge()
@@ -216,12 +216,16 @@ func (co *core) performAction(a linkstate.Action) {
 		}
 		co.postCall((*core).checkPaths)
 	case linkstate.RemoteAdded:
-		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, true) && !co.catalog.LearnAddress(address.Key(a.Key), n, true) {
+		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, wishOfHint(a.Hint)) && !co.catalog.LearnAddress(address.Key(a.Key), n, true) {
 			co.mapAddress(address.Key(a.Key), n, a.Hint)
 		}
 	case linkstate.RemoteRemoved:
-		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, false) && !co.catalog.LearnAddress(address.Key(a.Key), n, false) {
+		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, anyNode) && !co.catalog.LearnAddress(address.Key(a.Key), n, false) {
+			former := n.mapped[address.Key(a.Key)]
 			co.unmapAddress(address.Key(a.Key), n)
+			if former == topicNode { // unlike the loss of a router, this withdraws its report
+				co.noteReport(co.table[address.Key(a.Key)], former, anyNode)
+			}
 		}
 	case linkstate.RemotesFlushed:
 		if n := co.nodes[a.Router]; n != nil {
@@ -229,9 +233,7 @@ func (co *core) performAction(a linkstate.Action) {
 			for key := range n.mapped {
 				co.unmapAddress(key, n)
 			}
-			for key := range n.markers {
-				co.setMarker(key, n, false)
-			}
+			co.forgetMarkers(n)
 		}
 	case linkstate.Duplicate:
 		co.NoteFailure(Failure{What: incident.DuplicateRouter, Container: a.ID,
@@ -333,7 +335,7 @@ func distributionFrom(t linkstate.Treatment) (Distribution, bool) {
 		return Multicast, true
 	case linkstate.TreatClosest:
 		return Closest, true
-	case linkstate.TreatBalanced:
+	case linkstate.TreatBalanced, linkstate.TreatQueue:
 		return Balanced, true
 	case linkstate.TreatLinkBalanced:
 		return LinkBalanced, true

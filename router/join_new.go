@@ -10,36 +10,46 @@ import (
 	"qdrouter/internal/directory"
 )
 
-// A new router cannot know which names are queues or topics of its network, and a follower without
-// a text cannot know its address sections. Such a router does not guess: the clients of an unknown
-// name wait without a time limit, while their connections and other links work (QUEUE 2.11a).
+// A new router cannot know which names are queues or topics of its network, and a follower that has
+// not received its shared file cannot know its address sections. Such a router does not guess: the
+// clients of an unknown name wait without a time limit, while their connections and other links work
+// (QUEUE 2.11a).
 
 // A newcomer records what a router must learn before it may treat an unknown name as an ordinary
-// address. The core owns it, except for waiting.
+// address. The core owns it, except for the atomic fields.
 type newcomer struct {
 	isNew      bool // the router has started as a new one; see Router.AwaitNetwork
-	isCutOff   bool // the new router has yet to reach its network
-	awaitsText bool // the router follows a shared file, and has no text
+	awaitsText bool // the router follows a shared file, and has not received it
 	hasWarned  bool // the log says that clients wait
 
-	waiting atomic.Bool // the clients of unknown names wait
+	connectors []string            // the ConnOptions.Host of each connector to another router
+	answered   map[string]bool     // those that have connected
+	told       map[*Conn]joinStage // what each new neighbour has heard of this router, until that is stageInformed
+	retell     *Timer              // repeats tellStage
+
+	isCutOff atomic.Bool // the new router has yet to reach its network
+	waiting  atomic.Bool // the clients of unknown names wait
 }
 
 // AwaitNetwork makes the clients of unknown names wait until the router has reached its network,
 // unless it has loaded a state file. It must precede [Router.StartJoin], whose explicit time limit
-// also ends this wait.
-func (r *Router) AwaitNetwork() {
+// also ends this wait. connectors is as for that method.
+func (r *Router) AwaitNetwork(connectors []string) {
 	r.callCore(func(co *core) {
 		j := &co.join
-		j.isNew, j.isCutOff = !j.hasFile, !j.hasFile
+		j.isNew, j.connectors, j.answered, j.told = !j.hasFile, connectors, map[string]bool{}, map[*Conn]joinStage{}
+		j.isCutOff.Store(j.isNew)
 		j.reviewNewcomer()
 	})
 }
 
-// StopAwaitingNetwork ends the wait of [Router.AwaitNetwork].
-func (r *Router) StopAwaitingNetwork() {
+// SetRouterConnectors replaces the connectors of [Router.AwaitNetwork]. A router that has none left
+// stops waiting for its network.
+func (r *Router) SetRouterConnectors(connectors []string) {
 	r.callCore(func(co *core) {
-		co.join.endCutOff()
+		if co.join.connectors = connectors; len(connectors) == 0 {
+			co.join.endCutOff()
+		}
 		co.join.reviewNewcomer()
 	})
 }
@@ -56,32 +66,31 @@ func (r *Router) AwaitSharedText(awaits bool) {
 
 // endCutOff records that the router no longer waits for its network, and has its state file written.
 func (j *joinState) endCutOff() {
-	if j.isCutOff {
-		j.isCutOff = false
+	if j.isCutOff.Swap(false) {
 		catalogHost{coreHost{j.core}}.ListsChanged()
 	}
 }
 
-// hasReachedNetwork reports whether a neighbour has told the router all the queues and topics that
-// it can tell. An interior router's own edge routers do not count, because they know only their sites.
-func (j *joinState) hasReachedNetwork() bool {
-	for c := range j.core.open.routers {
-		if c.opts.Role == RoleEdge && j.core.edge == nil {
-			continue
-		}
-		if x := j.core.lists.byConn[c]; !c.exchangesLists() || (x != nil && x.peer.Synchronized() && !x.peer.AwaitsRoutes()) {
-			return true
-		}
+// welcome records a new router's connection to a neighbour.
+func (j *joinState) welcome(c *Conn) {
+	if !j.isNew {
+		return
 	}
-	return false
+	if !c.opts.Incoming {
+		j.answered[c.opts.Host] = true
+	}
+	if c.isNewRouter() && j.core.edge == nil {
+		j.told[c] = stageCutOff
+	}
 }
 
 // reviewNewcomer makes the clients of unknown names wait, or lets them continue.
 func (j *joinState) reviewNewcomer() {
-	if j.isCutOff && j.hasReachedNetwork() {
+	if j.isCutOff.Load() && j.hasReachedNetwork() {
 		j.endCutOff()
 	}
-	waits := j.awaitsText || j.isCutOff || (j.isNew && j.required)
+	j.tellStage()
+	waits := j.awaitsText || j.isCutOff.Load() || (j.isNew && j.required)
 	if waited := j.waiting.Swap(waits); waited && !waits {
 		j.releaseAnonymous(!j.holdsMessages.Load())
 	}
@@ -110,7 +119,7 @@ func (j *joinState) describeWithheld(name string) string {
 		return fmt.Sprintf("Clients of %s wait until router %s has the shared file, which may configure that name", name, j.core.opts.ID)
 	}
 	return fmt.Sprintf("Clients of %s wait until the new router %s has reached its network, where that name may be a queue or topic. "+
-		"Check the router's connectors. To use the name without the network, give it an address section", name, j.core.opts.ID)
+		"Check the connectors of this router and its neighbours. To use the name without the network, give it an address section with its distribution", name, j.core.opts.ID)
 }
 
 // noteWithheld logs why the clients of name wait, if they are the first to do so.

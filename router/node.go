@@ -16,9 +16,8 @@ type node struct {
 	route atomic.Pointer[nodeRoute]
 
 	// Owned by the core.
-	mapped    map[address.Key]Distribution // the addresses for which it has consumers, with their hints
-	markers   map[address.Key]struct{}     // the addresses whose markers it announces
-	reachedAt int64                        // when it last became reachable, on the router's clock
+	mapped    map[address.Key]nodeWish // the addresses for which it has consumers, with the reports in their hints
+	reachedAt int64                    // when it last became reachable, on the router's clock
 }
 
 // nodeRoute is the current route to a node. It is immutable.
@@ -117,7 +116,7 @@ func (co *core) setNodeRoute(n *node, rt *nodeRoute) {
 // addNode adds another router, with no route yet, and its R address. It also makes the router a
 // destination of the flood addresses.
 func (co *core) addNode(id string, index int) {
-	n := &node{id: id, index: index, mapped: map[address.Key]Distribution{}, markers: map[address.Key]struct{}{}}
+	n := &node{id: id, index: index, mapped: map[address.Key]nodeWish{}}
 	n.route.Store(noRoute)
 	n.addr = co.ensureAddress(address.NewKey(address.Router, id), Closest, -1)
 	n.addr.pinned = true
@@ -204,14 +203,10 @@ func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 		a.spread.usual = co.defaultDistributionOf(key)
 	}
 	former, isMapped := n.mapped[key]
-	if n.mapped[key] = hinted; !isMapped {
+	if n.mapped[key] = wishOfHint(hint); !isMapped {
 		a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
 	}
-	if hinted == Multicast {
-		co.hearMulticast(a)
-	} else if isMapped && former == Multicast {
-		co.recountMulticast(a)
-	}
+	co.noteReport(a, former, n.mapped[key])
 	co.announceMarker(a)
 	if isMapped {
 		return
@@ -223,12 +218,16 @@ func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 // unmapAddress records that router n no longer has consumers of an address, notifies link routing,
 // and drops the entry if it is now unused.
 func (co *core) unmapAddress(key address.Key, n *node) {
+	former := n.mapped[key]
 	delete(n.mapped, key)
 	a := co.table[key]
 	if a == nil || !co.removeRemote(a, n) {
 		return
 	}
 	co.routed.notifyLinkRouting(a, n, false)
+	if former == queueNode {
+		co.reviseDistribution(a)
+	}
 	co.announceMarker(a)
 	co.publishAddress(a)
 	co.dropIfUnused(a)

@@ -987,7 +987,7 @@ func TestRoutedAddresses(t *testing.T) {
 		h = k.HoldRoute("Clr")
 		h.Serve(2)
 		k.SetLinkRouteCount(1)
-		n := &node{id: "B", index: 7, mapped: map[address.Key]Distribution{}}
+		n := &node{id: "B", index: 7, mapped: map[address.Key]nodeWish{}}
 		n.route.Store(noRoute)
 		g.r.core.mapAddress("Epat/*", n, -1)
 		g.r.core.mapAddress("Epat/*", n, -1)

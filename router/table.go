@@ -141,8 +141,8 @@ func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32
 	co.table[key] = a
 	co.tableMu.Unlock()
 	co.createFallback(a, cfg)
-	if co.distributions.markers[key] > 0 {
-		co.hearMulticast(a)
+	if co.distributions.markers[key] != nil {
+		co.reviewReports(a)
 	}
 	return a
 }
@@ -290,7 +290,7 @@ func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 	awaitsWaypoint := in.fallback && co.catalog.IsNamed(a.key) // the messages are for a queue, and must not go to the fallback
 	acceptsMessages := (a.deliverable() && !awaitsWaypoint) || a.exchange != nil
 	if co.edge.awaitsReport(a, in) {
-		a.waiting.add(in)
+		co.edge.awaitReport(a, in)
 	} else if acceptsMessages || !a.waitIfUnreachable(in) {
 		lc.returnCredit(in, in.capacity)
 		return
@@ -350,6 +350,7 @@ func (co *core) removeProducer(a *addressEntry, in *inLink) {
 	co.external.linkChanged(a, &in.link)
 	a.waiting.remove(in)
 	co.edges.stopTracking(in, a)
+	co.removeWish(&in.link, true)
 	co.updateEdgeProxies(a)
 	co.dropIfUnused(a)
 }
@@ -367,6 +368,7 @@ func (co *core) removeConsumer(a *addressEntry, out *outLink) {
 	if a.outs.len() == 0 {
 		co.setLocalDestination(a, false)
 	}
+	co.removeWish(&out.link, false)
 	co.updateEdgeProxies(a)
 	co.dropIfUnused(a)
 }

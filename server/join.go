@@ -47,15 +47,10 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 	if s.mode() == router.Standalone {
 		return
 	}
-	var toRouters []string
-	for _, c := range connectors {
-		if c.toRouter {
-			toRouters = append(toRouters, c.hostPort)
-		}
-	}
+	toRouters := routerAddresses(connectors)
 	if len(toRouters) > 0 && (hasBroker || s.cfg.SharedConfiguration() != nil) {
 		s.state.keepsEmpty = true
-		s.router.AwaitNetwork()
+		s.router.AwaitNetwork(toRouters)
 	}
 	s.router.StartJoin(toRouters, hasBroker, wait)
 	if slices.ContainsFunc(s.cfg.Of("listener"), func(l *config.Entity) bool { return l.Str("role") == "inter-router" || l.Str("role") == "edge" }) {
@@ -66,15 +61,22 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 	}
 }
 
-// reviewJoin ends a new router's wait for its network, if a reload has removed its last connector to
-// another router.
+// routerAddresses returns the host and port of each connector to another router.
+func routerAddresses(connectors []*connector) (addresses []string) {
+	for _, c := range connectors {
+		if c.toRouter {
+			addresses = append(addresses, c.hostPort)
+		}
+	}
+	return addresses
+}
+
+// reviewJoin tells a new router, after a reload, for which connectors it waits.
 func (s *Server) reviewJoin() {
 	s.mu.Lock()
-	hasNetwork := slices.ContainsFunc(slices.Collect(s.connectors.All()), func(c *connector) bool { return c.toRouter })
+	toRouters := routerAddresses(slices.Collect(s.connectors.All()))
 	s.mu.Unlock()
-	if !hasNetwork {
-		s.router.StopAwaitingNetwork()
-	}
+	s.router.SetRouterConnectors(toRouters)
 }
 
 // learnClusterNames gives the router the names in a member's store. If that is empty, receivers wait for up to limit. What its neighbours

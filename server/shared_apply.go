@@ -244,7 +244,7 @@ func (s *Server) withSharedForReload(own *config.Config) (*config.Config, error)
 		return cfg, cfg.Shared.CheckSucceeds(held)
 	case held != nil:
 		return own.WithShared(held)
-	case s.shared.hold.active(): // a section may be what keeps the text out, so it may be removed
+	case s.shared.hold.active(): // an own section may conflict with the shared file, so it may be removed
 		return s.shared.hold.withoutHeldSections(own), nil
 	}
 	refused := false

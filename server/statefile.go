@@ -181,7 +181,7 @@ func (s *Server) saveState() bool {
 		if f.path != "" && !f.foreign {
 			_ = os.Remove(f.path) // what it has is then forgotten again after a restart
 			if f.keepsEmpty {
-				_ = writeState(f.path, snapshot.Bytes()) // without it, the next start is only more cautious
+				_ = writeState(f.path, snapshot.Bytes()) // without it, clients of unknown names wait after the next start
 			}
 		}
 	case f.path == "":

@@ -31,8 +31,8 @@ const (
 // set of its enqueued messages in flight ([Numbers]) fits into half a default frame.
 const MaxWindow = 1 << 13
 
-// setProperty gives the link's flows a property, or with nil removes it, and schedules a flow.
-func setProperty(l *amqp.Link, name amqp.Symbol, value any) {
+// SetProperty gives the link's flows a property, or with nil removes it, and schedules a flow.
+func SetProperty(l *amqp.Link, name amqp.Symbol, value any) {
 	var all amqp.Map
 	if l.FlowProperties != nil {
 		decoded, _ := l.FlowProperties.Value()
@@ -51,16 +51,16 @@ func setProperty(l *amqp.Link, name amqp.Symbol, value any) {
 func setFlag(l *amqp.Link, name amqp.Symbol, on bool) (changed bool) {
 	changed = on != (l.FlowProperties != nil && Lookup(*l.FlowProperties, name) != nil)
 	if changed && on {
-		setProperty(l, name, true)
+		SetProperty(l, name, true)
 	} else if changed {
-		setProperty(l, name, nil)
+		SetProperty(l, name, nil)
 	}
 	return changed
 }
 
 // SetWindow gives the link's flows the property qd.window, the credit that the sender needs to fill
 // its path.
-func SetWindow(l *amqp.Link, credit uint32) { setProperty(l, propertyWindow, int32(credit)) }
+func SetWindow(l *amqp.Link, credit uint32) { SetProperty(l, propertyWindow, int32(credit)) }
 
 // WindowOf returns the credit that a sender requests in the flow property qd.window, or 0.
 func WindowOf(f *amqp.Flow) uint32 {
@@ -88,16 +88,36 @@ func IsStopping(f *amqp.Flow) bool { return Lookup(f.Properties, propertyStoppin
 // IsFull reports whether a flow has the property qd.full, which reports a queue at its hard limit.
 func IsFull(f *amqp.Flow) bool { return Lookup(f.Properties, propertyFull) != nil }
 
-// propertyMulticast is a property of the flows on an edge router's proxy link, and of its attach. It
-// says that the link's address is multicast (RT F6a).
+// propertyMulticast is a property of the flows on an edge router's proxy link, and of its attach. True
+// says that the link's address is multicast, and false that it must not become multicast (RT F6a).
 const propertyMulticast amqp.Symbol = "qd.multicast"
 
-// MulticastProperties are the properties of an attach that has only qd.multicast.
-var MulticastProperties = amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: propertyMulticast, Value: true}}))
+// MulticastProperties returns the properties of an attach that has only qd.multicast.
+func MulticastProperties(multicast bool) amqp.Raw {
+	return amqp.AppendValue(nil, amqp.Map{{Key: propertyMulticast, Value: multicast}})
+}
 
-// SetMulticast adds the property qd.multicast to the link's flows, or removes it. If that is a
-// change, it schedules a flow.
-func SetMulticast(l *amqp.Link, multicast bool) { setFlag(l, propertyMulticast, multicast) }
+// SetMulticast gives the link's flows the property qd.multicast, or removes it unless isStated is
+// set. If that is a change, it schedules a flow.
+func SetMulticast(l *amqp.Link, multicast, isStated bool) {
+	var present amqp.Raw
+	if l.FlowProperties != nil {
+		present = *l.FlowProperties
+	}
+	switch was, wasStated := MulticastOf(present); {
+	case isStated && (!wasStated || was != multicast):
+		SetProperty(l, propertyMulticast, multicast)
+	case wasStated && !isStated:
+		SetProperty(l, propertyMulticast, nil)
+	}
+}
 
-// ReportsMulticast reports whether the properties of a flow or attach have qd.multicast.
-func ReportsMulticast(properties amqp.Raw) bool { return Lookup(properties, propertyMulticast) != nil }
+// MulticastOf returns the value of qd.multicast in the properties of a flow or attach, if they have it.
+func MulticastOf(properties amqp.Raw) (multicast, isStated bool) {
+	if len(properties) == 0 {
+		return false, false
+	}
+	value, _ := Lookup(properties, propertyMulticast).Value()
+	multicast, isStated = value.(bool)
+	return multicast, isStated
+}

@@ -148,6 +148,9 @@ const (
 	TreatBalanced
 	TreatLinkBalanced
 	TreatUnavailable
+	// TreatQueue is balanced, and says that requests for a topic are void (RT F6a). Older routers take
+	// it for an invalid hint, and use their default.
+	TreatQueue
 
 	// TreatUnknown stands for a hint that is missing or invalid. It is never sent.
 	TreatUnknown Treatment = -1

@@ -300,7 +300,7 @@ func (e *Engine) mauReceived(m *MAU) {
 			continue
 		}
 		hint := TreatUnknown
-		if len(m.Treatments) == len(keys) && m.Treatments[i] >= TreatFlood && m.Treatments[i] <= TreatUnavailable {
+		if len(m.Treatments) == len(keys) && m.Treatments[i] >= TreatFlood && m.Treatments[i] <= TreatQueue {
 			hint = m.Treatments[i]
 		}
 		stays[key] = struct{}{}

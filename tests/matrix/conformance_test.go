@@ -12,7 +12,7 @@ var conformanceFeatures = []feature{
 	{name: "negated-selector", run: negatedSelectorSkipsOtherTypes},
 	{name: "answer-lifetime", run: answerStatesLifetime, noSender: true},
 	{name: "answer-dynamic-source", run: dynamicSourceIsQueueIfConfirmed, noSender: true},
-	{name: "answer-dynamic-filter", run: filterIsAppliedIfConfirmed, noSender: true},
+	{name: "answer-dynamic-filter", run: filterIsAppliedOrRefused, noSender: true},
 	{name: "routing-error", run: routingErrorReachesAnonymousSender, noSender: true},
 	{name: "deleted-temporary-queue", run: replyToDeletedQueueIsRejected, noSender: true},
 	{name: "txn-without-rejected", run: controllerWithoutRejectedIsDetached, noSender: true},
@@ -80,22 +80,21 @@ func dynamicSourceIsQueueIfConfirmed(c *cell) {
 	}
 }
 
-// filterIsAppliedIfConfirmed uses a dynamic source, which is a queue only on a listener of role broker.
-func filterIsAppliedIfConfirmed(c *cell) {
+// filterIsAppliedOrRefused uses a dynamic source, which is a queue only on a listener of role broker.
+func filterIsAppliedOrRefused(c *cell) {
 	c.consumer()
 	c.ready()
 	consumer := c.connect().Receiver("", func(a *amqp.Attach) { a.Source = &amqp.Source{Dynamic: true} }, WithSelector("n = 1"))
-	consumer.ExpectAttached()
+	if consumer.Refused() {
+		consumer.ExpectRefusalWith(amqp.ErrCondNotImplemented, "a selector needs")
+		return
+	}
 	consumer.Grant(1)
 	source := consumer.Answer.Source
 	producer := c.connect().Sender(Named, source.Address.V)
 	producer.Send(Number(0))
 	producer.Send(Number(1))
-	if source.Filter.IsNull() {
-		consumer.Expect("0")
-	} else {
-		consumer.Expect("1")
-	}
+	consumer.Expect("1")
 }
 
 func routingErrorReachesAnonymousSender(c *cell) {

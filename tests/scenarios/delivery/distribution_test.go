@@ -103,7 +103,84 @@ func TestLinkThatAsksForATopicMakesItsAddressMulticast(t *testing.T) {
 				publisher := c[from].Connect(t).Sender(Named, "news", topic)
 				expectSpread(t, publisher, consumers, true)
 				publisher.Detach()
-				expectSpread(t, other, consumers, true)
+				expectSpread(t, other, consumers, true) // a program may open a link for each message
+				time.Sleep(2 * time.Minute)
+				expectSpread(t, other, consumers, false)
+			})
+		}
+	}
+}
+
+func TestMulticastEndsWithItsLastSubscriber(t *testing.T) {
+	t.Parallel()
+	for _, visited := range chainIDs {
+		for _, at := range [][]string{{"E1", "E2"}, {"A", "C"}, {"B"}} {
+			Simulated(t, fmt.Sprint("subscriber at ", visited, ", consumers at ", at), func(t *Simulation) {
+				c := startChain(t, "")
+				consumers := c.listen(t, at)
+				for _, l := range c.listen(t, []string{visited}, WithCapability("topic")) {
+					l.Detach()
+				}
+				for _, id := range chainIDs {
+					expectSpread(t, c[id].Connect(t).Sender(Named, "news"), consumers, false)
+				}
+			})
+		}
+	}
+}
+
+// expectNoSubscription checks that each link has been refused or detached.
+func expectNoSubscription(subscribers ...*Receiver) {
+	for _, l := range subscribers {
+		l.ExpectFailure(amqp.ErrCondNotAllowed)
+	}
+}
+
+func TestQueueConsumersNeverGetCopiesBecauseOfARequest(t *testing.T) {
+	t.Parallel()
+	topic, queue := WithCapability("topic"), WithCapability("queue")
+	for _, from := range chainIDs {
+		for _, at := range [][]string{{"E1", "E2"}, {"A", "C"}, {"B"}} {
+			Simulated(t, fmt.Sprint("consumers at ", at, ", then a topic at ", from), func(t *Simulation) {
+				c := startChain(t, "")
+				consumers, s := c.listen(t, at, queue), c[from].Connect(t)
+				expectNoSubscription(s.RequestReceiver("news", topic))
+				s.Sender(Named, "news", topic)
+				for _, id := range chainIDs {
+					expectSpread(t, c[id].Connect(t).Sender(Named, "news"), consumers, false)
+				}
+			})
+			Simulated(t, fmt.Sprint("a publisher at ", from, ", then consumers at ", at), func(t *Simulation) {
+				c := startChain(t, "")
+				publisher, others := c[from].Connect(t).Sender(Named, "news", topic), c.listen(t, at)
+				consumers := c.listen(t, at, queue)
+				expectSpread(t, publisher, slices.Concat(others, consumers), false)
+				for _, l := range consumers {
+					l.Detach()
+				}
+				expectSpread(t, publisher, others, true)
+			})
+		}
+		Simulated(t, fmt.Sprint("a section at ", from), func(t *Simulation) {
+			c := startChain(t, newsSection("multicast"), from)
+			isHonoured := from[0] != 'E' // an edge router's section counts as a request
+			expectSpread(t, c[from].Connect(t).Sender(Named, "news"), c.listen(t, []string{"B"}, queue), isHonoured)
+		})
+	}
+}
+
+func TestSubscribersEndIfAnotherRouterSharesTheirMessages(t *testing.T) {
+	t.Parallel()
+	for _, at := range [][]string{{"E1", "E2"}, {"A"}} {
+		for cause, begin := range map[string]func(*Simulation, chain){
+			"a queue's consumer": func(t *Simulation, c chain) { c.listen(t, []string{"B"}, WithCapability("queue")) },
+			"a balanced section": func(_ *Simulation, c chain) { c["B"].AddSection(newsSection("balanced")) },
+		} {
+			Simulated(t, fmt.Sprint(cause, ", subscribers at ", at), func(t *Simulation) {
+				c := startChain(t, "")
+				subscribers := c.listen(t, at, WithCapability("topic"))
+				begin(t, c)
+				expectNoSubscription(subscribers...)
 			})
 		}
 	}
@@ -171,6 +248,29 @@ func TestEditOfAMulticastSectionEndsSubscribersOnlyWithTheMulticast(t *testing.T
 		r.Reload()
 		for _, l := range subscribers {
 			l.ExpectDetach(amqp.ErrCondNotAllowed)
+		}
+	})
+}
+
+// EDGE 3.4a.
+func TestNewMulticastSenderAtAnEdgeRouter(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "its first message reaches all consumers", func(t *Simulation) {
+		c := startChain(t, newsSection("multicast"), chainIDs...)
+		consumers := c.listen(t, []string{"E1", "B"})
+		c["E1"].Connect(t).Sender(Named, "news").Send(Text("first"), Presettled)
+		for _, l := range consumers {
+			l.Expect("first")
+		}
+	})
+	Simulated(t, "a silent uplink delays it only briefly", func(t *Simulation) {
+		c := startChain(t, newsSection("multicast"), chainIDs...)
+		c.listen(t, []string{"E1"})
+		t.LoseTraffic(c["A"], c["E1"])
+		began := time.Now()
+		c["E1"].Connect(t).Sender(Named, "news").AwaitCredit()
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("the sender has waited for %v", took)
 		}
 	})
 }

@@ -164,3 +164,63 @@ func TestFollowerWithoutATextAcceptsNoPublish(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 2.11a: a site's new routers do not vouch for each other while the site is cut off.
+func TestNewRoutersOfASiteWaitTogether(t *testing.T) {
+	t.Parallel()
+	for _, first := range []string{"store", "shared file"} {
+		for _, second := range []string{"edge", "interior"} {
+			Simulated(t, first+"/"+second, func(t *Simulation) {
+				hub := Interior(t, "H", StoreSection(t), TopicSection("news"))
+				n := Interior(t, "N", StoreSection(t)).Join(hub)
+				if first == "shared file" {
+					n = Interior(t, "N").Join(hub).Serve(1)
+				}
+				m := NewRouter(t, "M", second, []string{StoreSection(t)}).Join(n)
+				Start(hub)
+				hub.Archive("news")
+				heal := t.CutOff(hub)
+				Start(n, m)
+				atN, atM := n.Connect(t).RequestReceiver("news"), m.Connect(t).RequestReceiver("news")
+				expectUnanswered(t, atN.Link)
+				expectUnanswered(t, atM.Link)
+				heal()
+				atM.Within(time.Minute, atM.IsAnswered)
+				m.Publish("news", "first")
+				hub.ExpectArchived("news", "first")
+				m.ExpectOrdinary("plain")
+			})
+		}
+	}
+}
+
+// QUEUE 2.11a: the wait ends in a network without brokers, and in one whose routers are all new.
+func TestNewNetworkServesOrdinaryAddresses(t *testing.T) {
+	t.Parallel()
+	for name, build := range map[string]func(t *Simulation) []*Router{
+		"no broker": func(t *Simulation) []*Router {
+			hub := Interior(t, "H").Serve(1)
+			return []*Router{hub, Edge(t, "E").Join(hub).Follow(hub), Interior(t, "B").Join(hub).Follow(hub)}
+		},
+		"a pair that connects both ways": func(t *Simulation) []*Router {
+			a, b := Interior(t, "A", StoreSection(t)), Interior(t, "B", StoreSection(t))
+			return []*Router{a.Join(b), b.Join(a), Edge(t, "E", StoreSection(t)).Join(a, b)}
+		},
+		"a pair without brokers": func(t *Simulation) []*Router {
+			a, b := Interior(t, "A").Serve(1), Interior(t, "B").Serve(1)
+			return []*Router{a.Join(b), b.Join(a), Edge(t, "E").Join(a, b).Follow(a)}
+		},
+		"a ring": func(t *Simulation) []*Router {
+			a, b, c := Interior(t, "A", StoreSection(t)), Interior(t, "B", StoreSection(t)), Interior(t, "C", StoreSection(t))
+			return []*Router{a.Join(b), b.Join(c), c.Join(a)}
+		},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			routers := build(t)
+			Start(routers...)
+			for _, r := range routers {
+				r.ExpectOrdinary("plain." + r.ID)
+			}
+		})
+	}
+}

@@ -586,17 +586,21 @@ func TestWhoListsAnIdleConsumer(t *testing.T) {
 	}
 }
 
-// Router B has no section for the address, but its default agrees with the section of router A.
+// Router B has no section for the address. Its default agrees with the section of router A, or yields to a multicast one.
 func TestDefaultDistributionIsCompared(t *testing.T) {
 	t.Parallel()
-	for distribution, want := range map[string]string{"multicast": "routers checked: A, B", "closest": "is multicast at router A but closest at router B"} {
-		Simulated(t, distribution, func(t *Simulation) {
-			a := Interior(t, "A", Section("address", Attributes{"prefix": "news", "distribution": "multicast"}))
+	for _, c := range []struct{ atA, atB, want string }{
+		{"multicast", "multicast", "routers checked: A, B"},
+		{"multicast", "closest", "routers have the same address sections"},
+		{"closest", "multicast", "is (closest at router A but multicast at router B|multicast at router B but closest at router A)"},
+	} {
+		Simulated(t, c.atA+" and "+c.atB, func(t *Simulation) {
+			a := Interior(t, "A", Section("address", Attributes{"prefix": "news", "distribution": c.atA}))
 			b := Interior(t, "B").Join(a)
-			b.Settings = Attributes{"defaultDistribution": distribution}
+			b.Settings = Attributes{"defaultDistribution": c.atB}
 			Start(a, b)
 			time.Sleep(time.Minute)
-			t.ExpectReport(a, "doctor", want, "balanced")
+			t.ExpectReport(a, "doctor", c.want, "balanced")
 		})
 	}
 }
