@@ -388,7 +388,7 @@ func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 		}
 		in, stood := it.copy.d.in, now-lc.blockedSince(out)
 		switch {
-		case !it.copy.isUnicast() && (stood < abandonAfter || out.peerIsRouteContainer()): // a released copy of a multicast is not sent again
+		case !it.copy.isUnicast() && (stood < abandonAfter || out.peerIsRouteContainer() || out.followsPausedStream()): // a released copy of a multicast is not sent again
 			return false
 		case in.conn.opts.Role.OfRouters():
 			return out.stall.othersFlowing || !it.copy.isUnicast() || stood >= 2*abandonAfter

@@ -186,3 +186,11 @@ func (out *outLink) linkAhead() *outLink {
 // awaitsEarlierMessages reports whether out is a streaming link whose sender has earlier messages
 // queued on another link.
 func (out *outLink) awaitsEarlierMessages() bool { return out.linkAhead() != out }
+
+// followsPausedStream reports whether the unsent messages of out wait for an earlier message of their
+// sender, which the next router has paused by closing the window of its streaming link. That router
+// does so while a consumer lacks credit, which may last for any time (RT F65).
+func (out *outLink) followsPausedStream() bool {
+	ahead := out.linkAhead()
+	return ahead.pooled.step != nil && ahead.sess.s.OutWindow() == 0
+}

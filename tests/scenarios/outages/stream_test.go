@@ -153,13 +153,15 @@ func TestHeldMessagesKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// A complete message passes a held message from another router once that has been silent for 3 s, or for 20 s if it is a multicast.
-// The time starts again when the consumer grants the credit for which the held message has waited.
+// A complete message passes another sender's held message as soon as the consumer has credit (RT F60a, F66a).
+// A held message without a sender's number must first be silent for 3 s, or for 20 s if it is a multicast.
+// That time starts again when the consumer grants the credit for which the held message has waited.
 func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
 	t.Parallel()
+	const completeAt = 100 * time.Millisecond
 	for name, c := range map[string]struct {
-		distribution               string
-		lastPartAt, creditAt, want time.Duration
+		distribution                         string
+		lastPartAt, creditAt, wantUnnumbered time.Duration
 	}{
 		"stalls at once":        {"balanced", 0, 0, 3 * time.Second},
 		"continues briefly":     {"balanced", 200 * time.Millisecond, 0, 3200 * time.Millisecond},
@@ -168,32 +170,42 @@ func TestStalledStreamIsPassedAfterOnePause(t *testing.T) {
 		"waits long for credit": {"balanced", 0, 10 * time.Second, 13 * time.Second},
 		"multicast":             {"multicast", time.Second, 0, 21 * time.Second},
 	} {
-		Simulated(t, name, func(t *Simulation) {
-			near, far := startPair(t, c.distribution, nil)
-			in, out, other := far.Connect(t).Receiver("x"), near.Connect(t).Sender(Named, "x"), far.Connect(t).Sender(Named, "x")
-			in.Grant(1)
-			out.Send(Text("first"))
-			Accept(in.Expect("first")...)
+		for _, numbered := range []bool{true, false} {
+			Simulated(t, fmt.Sprint(name, ", numbered ", numbered), func(t *Simulation) {
+				address := Section("address", Attributes{"prefix": "x", "distribution": c.distribution})
+				near, far := Interior(t, "A", address), Interior(t, "B", address)
+				port, want := near.Clients, max(completeAt, c.creditAt)
+				if !numbered { // the client plays an edge router that does not number its senders
+					port, want = near.Listen(Attributes{"role": "edge"}), c.wantUnnumbered
+				}
+				Start(near, far.Join(near))
+				in, out, other := far.Connect(t).Receiver("x"), Dial(t, port).Session().Sender(Named, "x"), far.Connect(t).Sender(Named, "x")
+				in.Grant(1)
+				time.Sleep(5 * time.Second)
+				out.Send(Text("first"))
+				Accept(in.Expect("first")...)
 
-			began := time.Now()
-			time.AfterFunc(c.creditAt, func() { in.Grant(10) })
-			large := out.Prepare(Text(LargeBody(400_000)))
-			large.SendUpTo(160_000)
-			time.Sleep(100 * time.Millisecond)
-			other.Send(Text("complete"))
-			if c.lastPartAt > 0 {
-				time.Sleep(c.lastPartAt - time.Since(began))
-				large.SendUpTo(300_000)
-			}
-			in.Expect("complete")
-			if took := time.Since(began); took < c.want || took > c.want+100*time.Millisecond {
-				t.Errorf("the complete message has arrived after %v, want %v", took, c.want)
-			}
-		})
+				began := time.Now()
+				time.AfterFunc(c.creditAt, func() { in.Grant(10) })
+				large := out.Prepare(Text(LargeBody(400_000)))
+				large.SendUpTo(160_000)
+				time.Sleep(completeAt)
+				other.Send(Text("complete"))
+				if c.lastPartAt > 0 && c.lastPartAt < want {
+					time.Sleep(c.lastPartAt - time.Since(began))
+					large.SendUpTo(300_000)
+				}
+				in.Expect("complete")
+				if took := time.Since(began); took < want || took > want+100*time.Millisecond {
+					t.Errorf("the complete message has arrived after %v, want %v", took, want)
+				}
+			})
+		}
 	}
 }
 
 // Two consumers of a multicast lack credit, and their router stops the message. The sender's next message must not pass a third consumer's copy.
+// Nor may the sender's later messages be released while they wait.
 func TestStoppedMulticastKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -204,6 +216,7 @@ func TestStoppedMulticastKeepsItsPlace(t *testing.T) {
 		"same router, longer": {false, 18 * time.Second},
 		"in transit":          {true, 4 * time.Second},
 		"in transit, longer":  {true, 18 * time.Second},
+		"in transit, minutes": {true, 2 * time.Minute},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			multicast := Section("address", Attributes{"prefix": "x", "distribution": "multicast"})
@@ -226,10 +239,17 @@ func TestStoppedMulticastKeepsItsPlace(t *testing.T) {
 				Accept(in.Expect("first")...)
 				time.AfterFunc(c.pause, func() { in.Grant(10) })
 			}
-			out.Send(Text(LargeBody(6 << 20)))
-			out.Send(Text("next"))
-			if got := healthy.Receive(2); got[1].Body() != "next" {
-				t.Errorf("the second message has passed the first")
+			bodies := []string{LargeBody(6 << 20), "next", LargeBody(200_000), "last"}
+			for _, body := range bodies {
+				out.Send(Text(body))
+			}
+			time.Sleep(c.pause)
+			for _, in := range append(slow, healthy) {
+				for i, d := range in.Receive(len(bodies)) {
+					if d.Body() != bodies[i] {
+						t.Errorf("message %d has %d bytes, want %d", i, len(d.Body()), len(bodies[i]))
+					}
+				}
 			}
 		})
 	}
