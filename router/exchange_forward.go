@@ -142,7 +142,7 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 		p.direct = append(p.direct, &direct)
 		sent = p.addLegs(&direct, a, f)
 	}
-	toRouter := a.distribution() != Multicast && slices.ContainsFunc(p.legs[first:], func(l leg) bool { return l.out != nil && l.out.conn.opts.Role.OfRouters() })
+	toRouter := a.distribution() != Multicast && slices.ContainsFunc(p.legs[first:], leg.leadsToRouter)
 	if p.hasSubject {
 		for _, h := range v.match(p.subject) {
 			forwarded := p.sendToHop(m, h)

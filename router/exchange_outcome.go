@@ -24,7 +24,7 @@ type hopOutcomes struct {
 // awaitHops makes the outcome of d depend on the copies that an exchange sends. The legs for one
 // address are adjacent and share a message. direct lists the messages for an exchange's own address.
 func (d *delivery) awaitHops(legs []leg, direct []*message) {
-	legs = d.detachSpareCopies(legs, direct)
+	legs = presettleIgnoredCopies(legs, direct)
 	d.initMulticast(legs)
 	o := &hopOutcomes{hopOf: make(map[*deliveryCopy]int, len(legs))}
 	for i, l := range legs {
@@ -39,18 +39,23 @@ func (d *delivery) awaitHops(legs []leg, direct []*message) {
 	d.multicast.hops = o
 }
 
-// detachSpareCopies moves the copies whose outcomes do not count to the end of legs, and returns the
-// others. Each router that declares an exchange advertises its address, and so gets a copy even if
-// it has no consumer there. Such a copy counts only if the message has no other destination, or
-// else the sender would depend on routers that have nothing to do with its message.
-func (d *delivery) detachSpareCopies(legs []leg, direct []*message) (awaited []leg) {
-	isAwaited := func(l leg) bool {
-		return l.out == nil || !l.out.conn.opts.Role.OfRouters() || !slices.Contains(direct, l.m)
+// presettleIgnoredCopies presettles the copies whose outcome is ignored, moves them to the end of
+// legs, and returns the others. The copies for an exchange's own address count only if the message
+// has no other destination, so that an idle monitor there cannot stop the exchange. Among those, a
+// copy for another router counts last: each router that declares an exchange advertises its
+// address, and so gets a copy even if it has no consumer there.
+//
+// An unsettled copy that holds no credit could wait for its consumer without limit, whereas a
+// presettled one is dropped on overload (RT F93).
+func presettleIgnoredCopies(legs []leg, direct []*message) (awaited []leg) {
+	isAwaited := func(l leg) bool { return !slices.Contains(direct, l.m) }
+	if !slices.ContainsFunc(legs, isAwaited) {
+		isAwaited = func(l leg) bool { return !l.leadsToRouter() }
 	}
 	if !slices.ContainsFunc(legs, isAwaited) {
 		return legs
 	}
-	var spare []leg
+	var ignored []leg
 	awaited = legs[:0]
 	for _, l := range legs {
 		if isAwaited(l) {
@@ -58,12 +63,14 @@ func (d *delivery) detachSpareCopies(legs []leg, direct []*message) (awaited []l
 			continue
 		}
 		l.m = new(*l.m)
-		l.m.d = &delivery{arrivedAt: d.arrivedAt}
-		spare = append(spare, l)
+		l.m.settled = true
+		ignored = append(ignored, l)
 	}
-	copy(legs[len(awaited):], spare)
+	copy(legs[len(awaited):], ignored)
 	return awaited
 }
+
+func (l leg) leadsToRouter() bool { return l.out != nil && l.out.conn.opts.Role.OfRouters() }
 
 // outcomeOfCopy returns the outcome in the state of one copy. It adapts a queue's rejection, which
 // must not suggest that no destination has the message. A rejection for an unavailable queue becomes
@@ -86,9 +93,13 @@ func outcomeOfCopy(state amqp.Raw) amqp.Raw {
 	return state
 }
 
-// add records the outcome of one copy.
+// add records the outcome of one copy. A consumer that settles without an outcome has taken the
+// message, whereas the copy of a lost consumer is released or modified.
 func (o *hopOutcomes) add(dc *deliveryCopy, state amqp.Raw) {
 	state = outcomeOfCopy(state)
+	if strengthOf(state) == strengthNone && dc.out != nil {
+		state = amqp.StateAccepted
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if i := o.hopOf[dc]; strengthOf(state) > strengthOf(o.states[i]) {

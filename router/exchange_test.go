@@ -93,7 +93,7 @@ func TestExchangeOutcomes(t *testing.T) {
 		address string
 		state   amqp.Raw // nil = the consumer closes its link without an outcome
 	}
-	accept, release := amqp.StateAccepted, amqp.StateReleased
+	accept, release, noOutcome := amqp.StateAccepted, amqp.StateReleased, amqp.Raw{}
 	for name, c := range map[string]struct {
 		consumers []answer
 		want      string
@@ -108,7 +108,10 @@ func TestExchangeOutcomes(t *testing.T) {
 		"released by both hops":             {[]answer{{"one", release}, {"many", release}}, released},
 		"rejected by one hop":               {[]answer{{"one", accept}, {"many", stateRejected}}, rejected},
 		"accepted by a part of a multicast": {[]answer{{"many", accept}, {"many", release}, {"many", nil}}, accepted},
-		"released at the own address":       {[]answer{{"one", accept}, {"x", release}}, modified},
+		"released at the own address alone": {[]answer{{"x", release}}, released},
+		"settled without an outcome":        {[]answer{{"one", noOutcome}}, accepted},
+		"no outcome, and lost by one hop":   {[]answer{{"one", noOutcome}, {"many", nil}}, modified},
+		"no outcome in a multicast":         {[]answer{{"many", noOutcome}, {"many", release}}, accepted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, nil, AddressConfig{Prefix: "many", Distribution: Multicast, Priority: -1})
@@ -123,9 +126,12 @@ func TestExchangeOutcomes(t *testing.T) {
 			g.run()
 			for i, a := range c.consumers {
 				wantDispositions(t, x)
-				if a.state == nil {
+				switch {
+				case a.state == nil:
 					consumers[i].close()
-				} else {
+				case len(a.state) == 0:
+					consumers[i].sendDisposition(0, 0, nil, true)
+				default:
 					consumers[i].sendDisposition(0, 0, a.state, true)
 				}
 				g.run()
@@ -283,7 +289,7 @@ func TestExchangesInARing(t *testing.T) {
 }
 
 // TestExchangeDirect: consumers of the exchange's own address also get the message, according to its distribution. Their outcomes
-// reach the sender (RT X3, X5).
+// reach the sender only if the message has no other destination (RT X3, X5).
 func TestExchangeDirect(t *testing.T) {
 	for _, tt := range []struct {
 		dist Distribution
@@ -297,22 +303,24 @@ func TestExchangeDirect(t *testing.T) {
 		s := g.peer(nil).sender("x")
 		list := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("hop", "1")), s.transfer(&amqp.OutDelivery{}, withSubject("none", "2"))}
 		g.acceptAt(hop)
-		wantDispositions(t, list)
+		wantDispositions(t, list[:1], "accepted settled")
+		wantDispositions(t, list[1:])
 		if n := len(r1.got) + len(r2.got); n != tt.want {
 			t.Errorf("%v: %d copies, want %d", tt.dist, n, tt.want)
 		}
 		for _, r := range []*end{r1, r2} {
+			var rejected uint64
 			for i, d := range r.got {
-				if d.settled {
-					t.Errorf("%v: a settled copy of an unsettled message", tt.dist)
+				if !d.settled {
+					r.sendDisposition(i, i, stateRejected, true)
+					rejected++
 				}
-				r.sendDisposition(i, i, stateRejected, true)
 			}
-			if i := r.info(); i.Unsettled != 0 || i.Rejected != uint64(len(r.got)) || r.out().load.Load() != 0 {
+			if i := r.info(); i.Unsettled != 0 || i.Rejected != rejected || r.out().load.Load() != 0 {
 				t.Errorf("%v: %+v, load %d", tt.dist, i, r.out().load.Load())
 			}
 		}
-		wantDispositions(t, list, `rejected app:bad "no good" settled`)
+		wantDispositions(t, list[1:], `rejected app:bad "no good" settled`)
 		wantBodies(t, hop, "1")
 		wantBodies(t, other) // the message had a consumer
 		g.wantExchange("ex", 1, 2, 0, 2, 0)
@@ -587,7 +595,8 @@ func TestExchangeStream(t *testing.T) {
 		g.acceptAt(list...)
 		for i, r := range list {
 			d := r.got[0]
-			if !bytes.Equal(d.payload, message) || d.settled != settled {
+			isMonitor := i == len(list)-1
+			if !bytes.Equal(d.payload, message) || d.settled != (settled || isMonitor) {
 				t.Errorf("settled %v: receiver %d has %d bytes of %d, settled %v", settled, i, len(d.payload), len(message), d.settled)
 			}
 		}

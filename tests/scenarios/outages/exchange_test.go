@@ -129,3 +129,38 @@ func TestExchangePassesOnTheOutcomeOfAPlainHop(t *testing.T) {
 		})
 	}
 }
+
+// TestIdleMonitorDoesNotStopAnExchange has a receiver at the exchange's own address that takes or settles nothing. Its copies do not
+// hold the sender's credit, and are presettled, so that the router can drop them on overload (RT X5, F93).
+func TestIdleMonitorDoesNotStopAnExchange(t *testing.T) {
+	t.Parallel()
+	const count = 1000
+	for _, at := range []int{0, 1} {
+		for _, credit := range []int{0, count} {
+			Simulated(t, fmt.Sprint("router ", at, ", credit ", credit), func(t *Simulation) {
+				a := Interior(t, "A", fanOut("live")...)
+				routers := []*Router{a, Interior(t, "B").Join(a)}
+				Start(routers...)
+				live, monitor := a.Connect(t).Receiver("live"), routers[at].Connect(t).Receiver("x")
+				live.AcceptAll()
+				monitor.Grant(credit)
+				time.Sleep(15 * time.Second)
+				out := a.Connect(t).Sender(Named, "x")
+				for range count {
+					out.Send(withSubject("m")).ExpectOutcome(amqp.CodeAccepted)
+					time.Sleep(time.Millisecond)
+				}
+				live.Receive(count)
+				monitor.Grant(count)
+				time.Sleep(time.Second)
+				got := monitor.Unread()
+				if len(got) == 0 || (credit > 0 && len(got) != count) {
+					t.Fatalf("the monitor has %d of %d messages", len(got), count)
+				}
+				if !Locked(monitor.Conn, func() bool { return got[0].PeerSettled }) {
+					t.Errorf("the monitor's copy is not presettled")
+				}
+			})
+		}
+	}
+}
