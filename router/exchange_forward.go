@@ -98,10 +98,43 @@ func (cr *connReader) routeThroughExchange(m *message, legs []leg) []leg {
 		return legs
 	}
 	p.legs = append(p.legs, p.queueLegs...)
+	if cr.needsExternalRollback(m) {
+		p.omitMonitors(len(legs))
+	}
 	if m.d != nil && len(p.legs) > len(legs) {
 		m.d.awaitHops(p.legs[len(legs):], p.direct)
 	}
 	return p.legs
+}
+
+// omitMonitors prepares p.legs[first:] for a transaction of an external broker. If the message has a
+// next hop, it removes the copies for consumers of an exchange's own address, which could not roll
+// them back (RT L42). A copy that leads to a broker stays. So does one that another router's exchange
+// would evaluate, and refusalOfLegs decides on it. The outcomes of all remaining copies count,
+// because the commit must be whole.
+func (p *exchangeWalk) omitMonitors(first int) {
+	direct := p.direct
+	p.direct = nil
+	isForHop := func(l leg) bool { return !slices.Contains(direct, l.m) }
+	if !slices.ContainsFunc(p.legs[first:], isForHop) {
+		return
+	}
+	kept := slices.DeleteFunc(p.legs[first:], func(l leg) bool {
+		switch {
+		case isForHop(l):
+			return false
+		case l.leadsToRouter():
+			return l.m.notes.Exchanges == annotation.Evaluated && !p.r.isWaypoint(l.a.key.Text())
+		}
+		return l.out == nil || !l.out.external
+	})
+	p.legs = p.legs[:first+len(kept)]
+}
+
+// needsExternalRollback reports whether m may belong to a transaction of an external broker, and
+// must not reach a consumer unless that commits. A message to a dynamic address is exempt.
+func (cr *connReader) needsExternalRollback(m *message) bool {
+	return m.state != nil && cr.routed.routesCoordinator.Load() && isTransactional(m.state) && !m.isDynamic()
 }
 
 // readSubject finds the subject of m. It returns false if more of the message must arrive first. A

@@ -190,7 +190,7 @@ func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b
 // broker, or towards the coordinator, where the next router decides again. A waypoint leads to a
 // broker on any path. A dynamic address is exempt, so that a transacted service can reply.
 func (cr *connReader) refusalOfLegs(m *message, legs []leg) amqp.Raw {
-	if !cr.routed.routesCoordinator.Load() || !isTransactional(m.state) || m.isDynamic() {
+	if !cr.needsExternalRollback(m) {
 		return nil
 	}
 	t := cr.lock().externalOf(m.state)

@@ -210,3 +210,54 @@ func TestTransactionMayReplyToADynamicAddress(t *testing.T) {
 		}
 	})
 }
+
+// TestTransactionThroughTheExchangesOfAPair has the same exchange at two routers, with a waypoint as its next hop. A consumer of the
+// exchange's own address could not roll a message back, and so gets none (RT L42, X5).
+func TestTransactionThroughTheExchangesOfAPair(t *testing.T) {
+	t.Parallel()
+	for _, connected := range []int{1, 2} {
+		for _, monitor := range []string{"", "A", "B"} {
+			Simulated(t, fmt.Sprint(connected, " at the broker, monitor ", monitor), func(t *Simulation) {
+				broker := Standalone(t, StoreSection(t), QueueSection(jobs))
+				port := broker.Listen(Attributes{"role": "broker"})
+				sections := []string{WaypointSection(jobs), Section("exchange", Attributes{"name": "x", "address": "x"}),
+					Section("binding", Attributes{"name": "all", "exchangeName": "x", "nextHopAddress": jobs})}
+				a := Interior(t, "A", sections...)
+				routers := []*Router{a, Interior(t, "B", sections...).Join(a)}
+				for _, r := range routers[:connected] {
+					r.Sections = append(r.Sections, BrokerConnector("X", port, nil), AutoLink(jobs, "X", "out", nil),
+						Section("linkRoute", Attributes{"prefix": "$coordinator", "direction": "in", "connection": "X"}))
+				}
+				Start(broker)
+				Start(routers...)
+				var monitors []*Receiver
+				for _, r := range routers {
+					if r.ID == monitor {
+						monitors = append(monitors, r.Connect(t).Receiver("x"))
+						monitors[0].Grant(100)
+					}
+				}
+				converge()
+				var committed []string
+				for _, r := range routers {
+					for _, kind := range SenderKinds {
+						s := r.Connect(t)
+						controller, l := s.Controller(), s.Sender(kind, "x")
+						for body, end := range map[string]func(*Txn){"committed": (*Txn).Commit, "rolled back": (*Txn).Rollback} {
+							x, m := controller.Declare(), Text(body)
+							m.Properties = &amqp.Properties{Subject: amqp.Some("key")}
+							l.Send(m, x.Enlist)
+							end(x)
+						}
+						committed = append(committed, "committed")
+					}
+				}
+				rest()
+				broker.ExpectQueued(jobs, committed...)
+				for _, in := range monitors {
+					in.ExpectOnly()
+				}
+			})
+		}
+	}
+}
