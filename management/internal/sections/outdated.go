@@ -7,7 +7,8 @@ import (
 )
 
 // A new leader whose section equals an earlier version may have missed an edit, or may be part of its
-// rollback. The leader cannot tell which. It applies such a section unless the queue would only drop more.
+// rollback. The leader cannot tell which. It does not apply such a section if any of its settings
+// would drop a message that the queue now keeps.
 
 // maxFormer is how many replaced versions of each section a cluster remembers.
 const maxFormer = 8
@@ -16,7 +17,7 @@ const maxFormer = 8
 // its queue drop more messages.
 func (p *Plan) mayBeOutdated(s *Step) bool {
 	former := p.record.Former[s.wanted.Name]
-	if len(former) == 0 || s.stored == nil || !dropsMore(s.stored.Definition, s.wanted) || dropsMore(s.wanted, s.stored.Definition) {
+	if len(former) == 0 || s.stored == nil || !dropsMore(s.stored.Definition, s.wanted) {
 		return false
 	}
 	return slices.Contains(former, s.digest) || slices.ContainsFunc(p.record.Defaults, func(defaults Defaults) bool {
@@ -40,11 +41,19 @@ func (p *Plan) formerVersions() map[string][]string {
 	return all
 }
 
-// dropsMore reports whether a queue or topic with the definition d may drop stored messages that it
-// keeps with the definition was.
+// dropsMore reports whether a queue or topic with the definition d may drop messages that it keeps with was.
 func dropsMore(was, d *queue.Definition) bool {
 	isLower := func(from, to int64) bool { return to > 0 && (from == 0 || to < from) } // 0 means no limit
-	isSmallerRing := d.Ring && (!was.Ring || isLower(was.MaxCount, d.MaxCount) || isLower(was.MaxSize, d.MaxSize))
-	hasNewKey := d.LastValueKey != "" && d.LastValueKey != was.LastValueKey
-	return isSmallerRing || hasNewKey || isLower(was.Topic.ExpirySeconds, d.Topic.ExpirySeconds)
+	dropsAtLimit := func(d *queue.Definition) bool { return d.Ring || d.Topic.Drop }
+	switch {
+	case dropsAtLimit(d) && (!dropsAtLimit(was) || isLower(was.MaxCount, d.MaxCount) || isLower(was.MaxSize, d.MaxSize)):
+	case d.LastValueKey != "" && d.LastValueKey != was.LastValueKey:
+	case isLower(was.Topic.ExpirySeconds, d.Topic.ExpirySeconds), isLower(was.MaxTTL, d.MaxTTL), isLower(was.DefaultTTL, d.DefaultTTL):
+	case d.DeadLetterAddress == queue.NoDeadLetters && was.DeadLetterAddress != queue.NoDeadLetters:
+	case d.ExpiryAddress == "" && was.ExpiryAddress != "":
+	case d.Lifetime != queue.Manual && d.Lifetime != was.Lifetime:
+	default:
+		return false
+	}
+	return true
 }

@@ -340,6 +340,30 @@ func TestOutdatedFileOfARestartedMemberDropsNoLaterMessages(t *testing.T) {
 	}
 }
 
+func TestOutdatedMemberRestoresNoSettingThatDropsMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ outdated, edited string }{
+		"maxTtl":       {"maxTtl: 1000", "maxTtl: 86400000"},
+		"defaultTtl":   {"defaultTtl: 1000", "maxCount: 100"},
+		"a mixed edit": {"limitPolicy: ring; maxCount: 2", "limitPolicy: ring; maxCount: 100; maxSize: 10000000"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			outdated, edited := "queue { name: q; "+c.outdated+" }\n", "queue { name: q; "+c.edited+" }\n"
+			cluster, access := StartClusterAndAccess(t, outdated)
+			first := cluster.AwaitLeader()
+			late, third := cluster.Followers(first)[0], cluster.Followers(first)[1]
+			reloadEach(outdated, edited, third, first)
+			late.Process.Terminate(t)
+			Start(late)
+			cluster.MakeLeader(late)
+			time.Sleep(5 * time.Second)
+			access.Publish("q", Numbers(0, 5)...)
+			time.Sleep(10 * time.Second)
+			access.ExpectQueued("q", Numbers(0, 5)...)
+		})
+	}
+}
+
 func TestRestartsApplyARollbackThatOnlyOneMemberHasEdited(t *testing.T) {
 	t.Parallel()
 	low, high := lossySections(2, 60, ""), lossySections(100, 3600, "")
