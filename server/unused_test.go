@@ -120,7 +120,7 @@ var listenerCases = map[string]attributeCase{
 			if x.role != "broker" {
 				return ""
 			}
-			return section("queue", "name: q", "maxCount: 1", "limitPolicy: release")
+			return section("queue", "name: q", "maxCount: 1", "flowStopCount: 0", "limitPolicy: release")
 		},
 		applied: func(x *socketTrial) bool {
 			if x.role == "broker" { // only a full queue releases a message there
