@@ -30,7 +30,7 @@ type session struct {
 
 	transacted bool // the peer has attached a coordinator link in this session
 	// lostCoordinator is set from the loss of Qpid JMS's routed coordinator until its next
-	// transaction; see closeIfSkipped.
+	// transaction; see watchSkipped.
 	lostCoordinator bool
 	hasConsumed     bool // the client has received a message whose acknowledgement a broker confirms
 
@@ -60,6 +60,8 @@ type session struct {
 	client      *session // the client's session whose broker links this session carries
 	brokerLinks int
 	abandoned   queuelink.Abandoned // sent deliveries that ended before their consumer settled them
+	// maySkipThrough has the last delivery id that each consumer may have skipped; see watchSkipped.
+	maySkipThrough map[*outLink]amqp.Serial
 }
 
 // newSession creates the router's half of a session. liftWindow explains the window that it gets if

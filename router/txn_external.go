@@ -4,7 +4,6 @@ import (
 	"bytes"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/txn"
 )
@@ -39,7 +38,7 @@ func (lc *lockedConn) noteDeclared(d *delivery, id string) {
 	p := d.in.pair
 	if sess := d.in.sess; sess.lostCoordinator {
 		sess.lostCoordinator = false
-		lc.closeIfSkipped(sess)
+		lc.watchSkipped(sess)
 	}
 	lc.ensureTransactions().external.Declare(id, p, func(other *linkPair) bool { return other.out.conn == p.out.conn })
 }
@@ -60,24 +59,6 @@ func (lc *lockedConn) forgetDeclared(in *inLink) {
 	in.pair.heldCommands = nil
 	lc.transactions.external.ForgetOf(in.pair)
 	in.sess.lostCoordinator = lc.remote.Load().traits.TransactsBySession
-}
-
-var errSkippedMessages = &amqp.Error{Condition: amqp.ErrCondConnectionForced,
-	Description: "a transacted session has lost its broker's coordinator, and its messages must be delivered again: reconnect"}
-
-// closeIfSkipped closes the connection if Qpid JMS may have consumed messages of a session between
-// the loss of its coordinator and its next transaction. The library never settles such messages, and
-// they look the same as prefetched ones. The close returns both to their broker, as the loss of a
-// direct connection would (QUEUE 12.7).
-func (lc *lockedConn) closeIfSkipped(sess *session) {
-	sess.out.All(func(_ amqp.Serial, dc *deliveryCopy) bool {
-		mayBeSkipped := dc.state == nil && dc.source().isPrivate() && !dc.isOrphan()
-		if mayBeSkipped {
-			lc.cause = lc.cause.Then(clientrule.Dismissed)
-			lc.eng.Close(errSkippedMessages)
-		}
-		return !mayBeSkipped
-	})
 }
 
 // An externalTransaction is the result of looking up a transaction that was declared at an external

@@ -116,34 +116,91 @@ func TestCoordinatorFollowsItsClient(t *testing.T) {
 	})
 }
 
-// TestMessagesThatQpidJMSSkipsReturn plays that library, which does not settle what it consumes between the loss of its coordinator and its
-// next transaction. The messages return without waiting for a later one. A session that has got none stays connected (QUEUE 12.7).
+// loseCoordinator plays a transacted consumer of Qpid JMS that loses its coordinator, and then receives count messages. That library does
+// not settle what it consumes before its next transaction (QUEUE 12.7).
+func (n *network) loseCoordinator(count int) (b *Router, s *Session, l *Receiver, got []*Delivery) {
+	b, s = n.startCoordinator(), DialAs(n, n.near.Clients, QpidJMS).Session()
+	lost, l := s.Controller().Declare().Controller, s.Receiver(jobs)
+	kill(b)()
+	converge()
+	lost.SendDetach()
+	b.Publish(jobs, Numbers(0, count)...)
+	l.Grant(10)
+	return b, s, l, l.Expect(Numbers(0, count)...)
+}
+
+// commitAll acknowledges the deliveries in x, commits it, and returns the next transaction.
+func commitAll(x *Txn, deliveries ...*Delivery) *Txn {
+	for _, d := range deliveries {
+		x.Acknowledge(d)
+	}
+	x.Commit()
+	return x.Controller.Declare()
+}
+
+// TestMessagesThatQpidJMSSkipsReturn has a consumer that has skipped all its messages. They return on the same connection, without waiting
+// for a later one.
 func TestMessagesThatQpidJMSSkipsReturn(t *testing.T) {
 	t.Parallel()
 	for _, count := range []int{0, 1, 3} {
 		forWays(t, fmt.Sprint(count, " messages"), ways, func(n *network) {
-			b, s := n.startCoordinator(), DialAs(n, n.near.Clients, QpidJMS).Session()
-			lost, l := s.Controller().Declare().Controller, s.Receiver(jobs)
-			kill(b)()
-			converge()
-			lost.SendDetach()
-			b.Publish(jobs, Numbers(0, count)...)
-			l.Grant(10)
-			l.Expect(Numbers(0, count)...)
-			if count == 0 {
-				s.Controller().Declare().Commit()
-				return
-			}
-			s.Controller().Send(Command(amqp.CodeDeclare))
-			s.Conn.ExpectClosed(amqp.ErrCondConnectionForced, "", nil)
-			s.Conn.Cut()
-			again := n.receiver()
-			again.Grant(10)
-			for _, d := range again.Expect(Numbers(0, count)...) {
+			b, s, l, _ := n.loseCoordinator(count)
+			x := s.Controller().Declare()
+			again := l.Expect(Numbers(0, count)...)
+			for _, d := range again {
 				ExpectDeliveryCount(d, 0)
 			}
+			commitAll(x, again...)
+			l.Detach()
+			b.ExpectQueued(jobs)
 		})
 	}
+}
+
+// TestSkippedMessagesReachAnotherConsumer checks that their return does not depend on a redelivery to the consumer that has skipped them.
+func TestSkippedMessagesReachAnotherConsumer(t *testing.T) {
+	everyWay(t, func(n *network) {
+		_, s, l, _ := n.loseCoordinator(3)
+		l.ExpectOnly()
+		s.Controller().Declare()
+		other := n.receiver()
+		other.Grant(10)
+		other.Expect(Numbers(0, 3)...)
+	})
+}
+
+// TestPrefetchedMessagesAreNotTakenForSkipped has a consumer that skips two messages and acknowledges the third. It keeps the fourth,
+// however long that takes.
+func TestPrefetchedMessagesAreNotTakenForSkipped(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b, s, l, got := n.loseCoordinator(4)
+		x := commitAll(s.Controller().Declare(), got[2])
+		again := l.Expect("0", "1")
+		converge()
+		x = commitAll(x, got[3], again[0], again[1])
+		x.Acknowledge(got[0])
+		x.ExpectFailedCommit()
+		l.Detach()
+		b.ExpectQueued(jobs)
+	})
+}
+
+// TestMessageTakenForSkippedCommitsOnce has a slow consumer, which acknowledges a prefetched message after the router has returned it.
+func TestMessageTakenForSkippedCommitsOnce(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b, s, l, got := n.loseCoordinator(1)
+		x := s.Controller().Declare()
+		again := l.Expect("0")
+		if got[0].SettledByPeer() {
+			n.Errorf("the first delivery is settled, so Qpid JMS would commit without acknowledging it")
+		}
+		x.Acknowledge(got[0])
+		x.Post(s.Sender(Named, jobs), Text("result"))
+		x.ExpectFailedCommit()
+		commitAll(x.Controller.Declare(), again...)
+		l.Detach()
+		b.ExpectQueued(jobs)
+	})
 }
 
 // TestBatchesCommitThroughAPair has the coordinator at both routers, or only at the farther one.
