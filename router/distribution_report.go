@@ -154,12 +154,12 @@ func (co *core) isReported(a *addressEntry, report nodeWish) bool {
 
 // reviewReports forgets a report of multicast that no router gives any longer, and revises the entry.
 // A router with a section remembers it, so that its refusal and the refused request do not alternate.
-// So does an edge router while it has no proxy link on which to hear it.
+// So does an edge router while it has no proxy link on which to hear it, unless a queue's consumer is attached.
 func (co *core) reviewReports(a *addressEntry) {
 	_, remembers := co.sectionDistribution(a.key)
 	if co.edge != nil {
 		p := co.edge.proxies[a]
-		remembers = p == nil || (p.receiver.link == nil && p.sender.link == nil)
+		remembers = a.spread.queueConsumers == 0 && (p == nil || (p.receiver.link == nil && p.sender.link == nil))
 	}
 	a.spread.heard = co.isReported(a, topicNode) || (a.spread.heard && remembers)
 	co.reviseDistribution(a)
@@ -242,10 +242,10 @@ func (co *core) tellEdge(a *addressEntry, l *link) {
 func (l *proxyLink) wish() nodeWish {
 	co, a := l.p.e.core, l.p.a
 	switch dist, isConfigured := co.sectionDistribution(a.key); {
-	case !co.hasVariableDistribution(a), isConfigured && dist != Multicast:
-	case isConfigured:
+	case !co.hasVariableDistribution(a):
+	case isConfigured && dist == Multicast:
 		return topicNode
-	case a.spread.queueConsumers > 0:
+	case isConfigured, a.spread.queueConsumers > 0:
 		return queueNode
 	case a.spread.asksForTopic():
 		return topicNode

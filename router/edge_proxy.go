@@ -61,6 +61,9 @@ const reportPatience = time.Second
 func (e *edge) awaitReport(a *addressEntry, in *inLink) {
 	a.waiting.add(in)
 	e.core.after(e.active().withRoundTrips(reportPatience), func() {
+		if _, isAttached := a.ins[in]; !isAttached { // a later sender has its own timer
+			return
+		}
 		if p := e.proxies[a]; p != nil && p.sender.link != nil {
 			p.endAwaitingReport()
 		}

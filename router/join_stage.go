@@ -40,7 +40,7 @@ func (j *joinState) hasReachedNetwork() bool {
 	if e := j.core.edge; e != nil {
 		return e.active() != nil && j.stageOf(e.active()) == stageInformed
 	}
-	lowest := j.stage()
+	lowest, hasNeighbour := j.stage(), false
 	for c := range j.core.open.routers {
 		if c.opts.Role != RoleInterRouter {
 			continue
@@ -49,9 +49,9 @@ func (j *joinState) hasReachedNetwork() bool {
 		if stage == stageInformed {
 			return true
 		}
-		lowest = min(lowest, stage)
+		lowest, hasNeighbour = min(lowest, stage), true
 	}
-	return lowest == stageConnected
+	return hasNeighbour && lowest == stageConnected
 }
 
 // stageOf returns the stage of a neighbour. It is stageCutOff until that neighbour's lists have arrived.

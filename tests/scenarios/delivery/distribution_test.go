@@ -186,6 +186,39 @@ func TestSubscribersEndIfAnotherRouterSharesTheirMessages(t *testing.T) {
 	}
 }
 
+func TestEdgeRoutersBalancedSectionRefusesATopic(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "a publisher", func(t *Simulation) {
+		c := startChain(t, newsSection("balanced"), "E1", "E2")
+		consumers := c.listen(t, []string{"E1", "E2"})
+		c["B"].Connect(t).Sender(Named, "news", WithCapability("topic"))
+		expectSpread(t, c["B"].Connect(t).Sender(Named, "news"), consumers, false)
+	})
+	Simulated(t, "subscribers", func(t *Simulation) {
+		c := startChain(t, newsSection("balanced"), "E1")
+		subscribers := c.listen(t, []string{"B"}, WithCapability("topic"))
+		c.listen(t, []string{"E1"})
+		expectNoSubscription(subscribers...)
+	})
+}
+
+func TestQueueConsumersAtACutOffEdgeRouterEndItsMulticast(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c := startChain(t, "")
+		sender, subscribers := c["E1"].Connect(t).Sender(Named, "news"), c.listen(t, []string{"E1"}, WithCapability("topic"))
+		heal := t.CutOff(c["A"])
+		time.Sleep(time.Minute)
+		for _, l := range subscribers {
+			l.Detach()
+		}
+		consumers := c.listen(t, []string{"E1"}, WithCapability("queue"))
+		heal()
+		time.Sleep(time.Minute)
+		expectSpread(t, sender, consumers, false)
+	})
+}
+
 func TestReloadChangesTheDistributionOfAnAddressInUse(t *testing.T) {
 	t.Parallel()
 	multicast := newsSection("multicast")
@@ -261,6 +294,24 @@ func TestNewMulticastSenderAtAnEdgeRouter(t *testing.T) {
 		c["E1"].Connect(t).Sender(Named, "news").Send(Text("first"), Presettled)
 		for _, l := range consumers {
 			l.Expect("first")
+		}
+	})
+	Simulated(t, "the wait of an earlier sender does not end its wait", func(t *Simulation) {
+		c := startChain(t, newsSection("multicast"), chainIDs...)
+		consumers, s := c.listen(t, []string{"E1", "B"}), c["E1"].Connect(t)
+		for _, l := range consumers {
+			l.AcceptAll()
+		}
+		t.SlowDown(c["A"], 20*time.Millisecond)
+		const count = 100
+		for i := range count {
+			l := s.Sender(Named, "news")
+			l.Send(Text("m")).ExpectOutcome(amqp.CodeAccepted)
+			l.Detach()
+			time.Sleep(time.Duration(i%7) * 400 * time.Microsecond) // varies the moment at which an earlier wait ends
+		}
+		for _, l := range consumers {
+			l.Receive(count)
 		}
 	})
 	Simulated(t, "a silent uplink delays it only briefly", func(t *Simulation) {

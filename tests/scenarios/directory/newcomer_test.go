@@ -194,6 +194,21 @@ func TestNewRoutersOfASiteWaitTogether(t *testing.T) {
 	}
 }
 
+// QUEUE 2.11a: a neighbour that has left before it reached the network has told a new router nothing.
+func TestNewRouterWaitsAfterItsNewNeighbourHasLeft(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H", StoreSection(t))
+		n := Interior(t, "N", StoreSection(t)).Join(hub)
+		m := Interior(t, "M", StoreSection(t)).Join(n)
+		Start(n, m)
+		l := m.Connect(t).RequestReceiver("news")
+		expectUnanswered(t, l.Link)
+		KillAndWait(n)
+		expectUnanswered(t, l.Link)
+	})
+}
+
 // QUEUE 2.11a: the wait ends in a network without brokers, and in one whose routers are all new.
 func TestNewNetworkServesOrdinaryAddresses(t *testing.T) {
 	t.Parallel()
@@ -209,6 +224,10 @@ func TestNewNetworkServesOrdinaryAddresses(t *testing.T) {
 		"a pair without brokers": func(t *Simulation) []*Router {
 			a, b := Interior(t, "A").Serve(1), Interior(t, "B").Serve(1)
 			return []*Router{a.Join(b), b.Join(a), Edge(t, "E").Join(a, b).Follow(a)}
+		},
+		"a router that connects to itself": func(t *Simulation) []*Router {
+			a := Interior(t, "A", StoreSection(t))
+			return []*Router{a.Join(a)}
 		},
 		"a ring": func(t *Simulation) []*Router {
 			a, b, c := Interior(t, "A", StoreSection(t)), Interior(t, "B", StoreSection(t)), Interior(t, "C", StoreSection(t))
