@@ -24,7 +24,7 @@ type hopOutcomes struct {
 // awaitHops makes the outcome of d depend on the copies that an exchange sends. The legs for one
 // address are adjacent and share a message. direct lists the messages for an exchange's own address.
 func (d *delivery) awaitHops(legs []leg, direct []*message) {
-	legs = presettleIgnoredCopies(legs, direct)
+	legs = d.detachIgnoredCopies(legs, direct)
 	d.initMulticast(legs)
 	o := &hopOutcomes{hopOf: make(map[*deliveryCopy]int, len(legs))}
 	for i, l := range legs {
@@ -39,15 +39,12 @@ func (d *delivery) awaitHops(legs []leg, direct []*message) {
 	d.multicast.hops = o
 }
 
-// presettleIgnoredCopies presettles the copies whose outcome is ignored, moves them to the end of
-// legs, and returns the others. The copies for an exchange's own address count only if the message
-// has no other destination, so that an idle monitor there cannot stop the exchange. Among those, a
-// copy for another router counts last: each router that declares an exchange advertises its
+// detachIgnoredCopies gives each copy whose outcome is ignored a separate delivery, moves those copies
+// to the end of legs, and returns the others. The copies for an exchange's own address count only if
+// the message has no other destination, so that an idle monitor there cannot stop the exchange. Among
+// those, a copy for another router counts last: each router that declares an exchange advertises its
 // address, and so gets a copy even if it has no consumer there.
-//
-// An unsettled copy that holds no credit could wait for its consumer without limit, whereas a
-// presettled one is dropped on overload (RT F93).
-func presettleIgnoredCopies(legs []leg, direct []*message) (awaited []leg) {
+func (d *delivery) detachIgnoredCopies(legs []leg, direct []*message) (awaited []leg) {
 	isAwaited := func(l leg) bool { return !slices.Contains(direct, l.m) }
 	if !slices.ContainsFunc(legs, isAwaited) {
 		isAwaited = func(l leg) bool { return !l.leadsToRouter() }
@@ -63,7 +60,7 @@ func presettleIgnoredCopies(legs []leg, direct []*message) (awaited []leg) {
 			continue
 		}
 		l.m = new(*l.m)
-		l.m.settled = true
+		l.m.d = &delivery{arrivedAt: d.arrivedAt}
 		ignored = append(ignored, l)
 	}
 	copy(legs[len(awaited):], ignored)

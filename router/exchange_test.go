@@ -309,14 +309,13 @@ func TestExchangeDirect(t *testing.T) {
 			t.Errorf("%v: %d copies, want %d", tt.dist, n, tt.want)
 		}
 		for _, r := range []*end{r1, r2} {
-			var rejected uint64
 			for i, d := range r.got {
-				if !d.settled {
-					r.sendDisposition(i, i, stateRejected, true)
-					rejected++
+				if d.settled {
+					t.Errorf("%v: a settled copy of an unsettled message", tt.dist)
 				}
+				r.sendDisposition(i, i, stateRejected, true)
 			}
-			if i := r.info(); i.Unsettled != 0 || i.Rejected != rejected || r.out().load.Load() != 0 {
+			if i := r.info(); i.Unsettled != 0 || i.Rejected != uint64(len(r.got)) || r.out().load.Load() != 0 {
 				t.Errorf("%v: %+v, load %d", tt.dist, i, r.out().load.Load())
 			}
 		}
@@ -595,8 +594,7 @@ func TestExchangeStream(t *testing.T) {
 		g.acceptAt(list...)
 		for i, r := range list {
 			d := r.got[0]
-			isMonitor := i == len(list)-1
-			if !bytes.Equal(d.payload, message) || d.settled != (settled || isMonitor) {
+			if !bytes.Equal(d.payload, message) || d.settled != settled {
 				t.Errorf("settled %v: receiver %d has %d bytes of %d, settled %v", settled, i, len(d.payload), len(message), d.settled)
 			}
 		}

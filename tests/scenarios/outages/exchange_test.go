@@ -131,7 +131,7 @@ func TestExchangePassesOnTheOutcomeOfAPlainHop(t *testing.T) {
 }
 
 // TestIdleMonitorDoesNotStopAnExchange has a receiver at the exchange's own address that takes or settles nothing. Its copies do not
-// hold the sender's credit, and are presettled, so that the router can drop them on overload (RT X5, F93).
+// hold the sender's credit, and wait for it (RT X5).
 func TestIdleMonitorDoesNotStopAnExchange(t *testing.T) {
 	t.Parallel()
 	const count = 1000
@@ -151,15 +151,8 @@ func TestIdleMonitorDoesNotStopAnExchange(t *testing.T) {
 					time.Sleep(time.Millisecond)
 				}
 				live.Receive(count)
-				monitor.Grant(count)
-				time.Sleep(time.Second)
-				got := monitor.Unread()
-				if len(got) == 0 || (credit > 0 && len(got) != count) {
-					t.Fatalf("the monitor has %d of %d messages", len(got), count)
-				}
-				if !Locked(monitor.Conn, func() bool { return got[0].PeerSettled }) {
-					t.Errorf("the monitor's copy is not presettled")
-				}
+				monitor.AcceptAll()
+				monitor.Receive(count)
 			})
 		}
 	}
