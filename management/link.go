@@ -66,18 +66,6 @@ func hideForeignBlocker(value any, space string) any {
 	return blockedReason(b.Anonymous())
 }
 
-// textList returns a list of strings, or nil if there are none.
-func textList(texts []string) any {
-	if len(texts) == 0 {
-		return nil
-	}
-	list := make(amqp.List, len(texts))
-	for i, text := range texts {
-		list[i] = text
-	}
-	return list
-}
-
 // identityOrNull returns an identity as text, or nil for 0, which is never a valid identity.
 func identityOrNull(id uint64) any {
 	if id == 0 {

@@ -17,6 +17,7 @@ type ordinaryNode struct {
 	name     string
 	dist     Distribution // with the new link's wish for a topic taken into account
 	dynamic  bool         // the router has generated the name for this receiver
+	missing  bool         // the address is unavailable, so that no receiver can attach
 	waypoint bool         // the receivers share one link to an external broker
 }
 
@@ -52,6 +53,8 @@ func (n ordinaryNode) refusalOfSource(s *amqp.Source) *amqp.Error {
 func (n ordinaryNode) lacks(condition amqp.Symbol, request, kind string) *amqp.Error {
 	text := fmt.Sprintf("there is no %s %q, and %s needs one: check the name, or add a %[1]s section with that name", kind, n.name, request)
 	switch {
+	case n.missing:
+		condition = amqp.ErrCondNotFound
 	case n.waypoint:
 		condition, text = amqp.ErrCondNotImplemented, fmt.Sprintf(
 			"%s is not supported on %q: it is a waypoint, whose receivers share one link to the broker. Use a linkRoute or a %s section for this address", request, n.name, kind)
@@ -92,6 +95,7 @@ func (co *core) checkRequest(l *link, a *amqp.Attach, v attachDecision) *amqp.Er
 	if at != nil {
 		n.dist = at.distribution()
 	}
+	n.missing = at == nil && v.mustExist
 	if _, isConfigured := co.sectionDistribution(v.key); !isConfigured && v.key.Class() == address.Mobile {
 		if at != nil && co.mixesKinds(at, l) {
 			return errTwoKinds(name)

@@ -25,6 +25,14 @@ func fullSource(address string) *amqp.Source {
 	}
 }
 
+// ordinarySource returns a source with every field set that an ordinary address does not refuse (RT E14a).
+func ordinarySource(address string) *amqp.Source {
+	s := fullSource(address)
+	s.DistributionMode = "move"
+	s.Filter = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("f"), Value: amqp.Described{Descriptor: amqp.Symbol("example:unknown-filter"), Value: "x"}}})
+	return s
+}
+
 // fullTarget returns a target with every field set.
 func fullTarget(address string) *amqp.Target {
 	return &amqp.Target{
@@ -93,12 +101,16 @@ func TestE14AttachReply(t *testing.T) {
 	echoed := fullSource("q")
 	echoed.DefaultOutcome = nil
 	t.Run("all fields, to a sender", func(t *testing.T) {
-		l := p.AttachSender(0, fullAttach(fullSource("q"), fullTarget("q")))
-		checkReply(t, l.Attach, unsettledReply(echoed, fullTarget("q")))
+		l := p.AttachSender(0, fullAttach(fullSource("q"), fullTarget("news")))
+		target := fullTarget("news")
+		target.Durable, target.ExpiryPolicy = amqp.Some(uint32(0)), "link-detach"
+		checkReply(t, l.Attach, unsettledReply(echoed, target))
 	})
 	t.Run("all fields, to a receiver", func(t *testing.T) {
-		l := p.AttachReceiver(0, fullAttach(fullSource("q"), fullTarget("q")), 0)
-		checkReply(t, l.Attach, attachReply(echoed, fullTarget("q")))
+		l := p.AttachReceiver(0, fullAttach(ordinarySource("q"), fullTarget("q")), 0)
+		source := ordinarySource("q")
+		source.Durable, source.ExpiryPolicy, source.Filter, source.DefaultOutcome = amqp.Some(uint32(0)), "link-detach", nil, nil
+		checkReply(t, l.Attach, attachReply(source, fullTarget("q")))
 	})
 	bareSource, bareTarget := &amqp.Source{ExpiryPolicy: "session-end"}, &amqp.Target{ExpiryPolicy: "session-end"}
 	t.Run("no fields, to a sender", func(t *testing.T) {
@@ -114,8 +126,8 @@ func TestE14AttachReply(t *testing.T) {
 		l := p.Receiver("q", 0)
 		checkReply(t, l.Attach, attachReply(&amqp.Source{Address: amqp.Some("q"), ExpiryPolicy: "session-end"}, bareTarget))
 	})
-	t.Run("filters are not applied", func(t *testing.T) { // E14
-		in := p.AttachReceiver(0, &amqp.Attach{Source: fullSource("filtered")}, 10)
+	t.Run("an unknown filter is not applied", func(t *testing.T) { // E14
+		in := p.AttachReceiver(0, &amqp.Attach{Source: ordinarySource("filtered")}, 10)
 		l := p.Sender("filtered")
 		l.AwaitCredit(250)
 		l.Send(rawpeer.Message("red"), true)
@@ -133,7 +145,7 @@ func TestE15NoResumption(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	attach := func() *rawpeer.Link {
-		return p.AttachReceiver(0, &amqp.Attach{Name: "durable", Source: &amqp.Source{Address: amqp.Some("q"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never"}}, 10)
+		return p.AttachReceiver(0, &amqp.Attach{Name: "durable", Source: &amqp.Source{Address: amqp.Some("q"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "connection-close"}}, 10)
 	}
 	in := attach()
 	l := p.Sender("q")
@@ -168,9 +180,13 @@ func TestE18RefusalForm(t *testing.T) {
 		l.ExpectRefusal("amqp:not-found", "Node not found")
 	})
 	t.Run("receiver", func(t *testing.T) {
-		l := p.AttachReceiver(0, fullAttach(fullSource("unavailable/x"), fullTarget("mine")), 0)
+		l := p.AttachReceiver(0, fullAttach(ordinarySource("unavailable/x"), fullTarget("mine")), 0)
 		checkReply(t, l.Attach, attachReply(nil, fullTarget("mine")))
 		l.ExpectRefusal("amqp:not-found", "Node not found")
+	})
+	t.Run("receiver with a selector", func(t *testing.T) { // E14a
+		l := p.AttachReceiver(0, &amqp.Attach{Source: fullSource("unavailable/x")}, 0)
+		l.ExpectRefusal("amqp:not-found", `there is no queue "unavailable/x", and a selector needs one: check the name, or add a queue section with that name`)
 	})
 	const noRoute = "No route to the destination node"
 	t.Run("receiver without a source address", func(t *testing.T) { // E20

@@ -272,11 +272,19 @@ func (f *Flow) sendOne(ctx context.Context, sender *amqp.Sender, id int, slots c
 		state, err := receipt.Wait(ctx)
 		name := "lost"
 		if err == nil {
-			name = OutcomeName(state)
+			name = meaningOf(state)
 		}
 		f.outcome(id, name, slots, again)
 	}()
 	return nil
+}
+
+// meaningOf is [OutcomeName], except that it names a rejection that stands for released or modified after that outcome (RT F54a).
+func meaningOf(state amqp.DeliveryState) string {
+	if r, ok := state.(*amqp.StateRejected); ok && r.Error != nil && (r.Error.Condition == "qd:released" || r.Error.Condition == "qd:modified") {
+		return strings.TrimPrefix(string(r.Error.Condition), "qd:")
+	}
+	return OutcomeName(state)
 }
 
 func (f *Flow) outcome(id int, name string, slots chan struct{}, again chan int) {
