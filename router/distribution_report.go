@@ -14,8 +14,8 @@ import (
 // report is a nodeWish: topicNode says multicast, and queueNode refuses the requests for that.
 //
 // An interior router reports in the hint of an address that has consumers. Where a hint cannot say it,
-// the router announces the address's marker. Between an edge router and its interior router, the flows
-// of each proxy link carry the report in the property qd.multicast.
+// the router announces the address's marker. Between an edge router and its interior router, the attaches
+// and flows of each proxy link carry the report in the property qd.multicast.
 
 // markerPrefix starts a marker, which is announced like an address. No client can name its phase.
 const markerPrefix = string(address.Mobile) + "m"
@@ -176,6 +176,21 @@ func wishInProperties(properties amqp.Raw) nodeWish {
 	return queueNode
 }
 
+// noteFirstReport reads the property qd.multicast of an attach between an edge router and its interior router.
+func (l *link) noteFirstReport(a *amqp.Attach) {
+	if l.conn.opts.Role == RoleEdge {
+		l.lastReport = wishInProperties(a.Properties)
+	}
+}
+
+// takeFirstReport applies the report in the interior router's answer to a proxy link. It replaces what
+// the edge router has remembered from an earlier link.
+func (l *proxyLink) takeFirstReport(answer *amqp.Attach) {
+	if l.link.wish = wishInProperties(answer.Properties); l.link.wish != anyNode || l.p.a.spread.heard {
+		l.p.e.core.reviewReports(l.p.a)
+	}
+}
+
 // noteMulticastReport reads the property qd.multicast of a flow between an edge router and its interior router.
 func (l *link) noteMulticastReport(f *amqp.Flow, b *batch) {
 	if l.conn.opts.Role != RoleEdge {
@@ -274,4 +289,12 @@ func (co *core) sendReport(l *link, report nodeWish) {
 // setOn makes the flows of a proxy link carry the report. The link's connection must be locked.
 func (report nodeWish) setOn(l *amqp.Link) {
 	queuelink.SetMulticast(l, report == topicNode, report != anyNode)
+}
+
+// properties returns the properties of a proxy link's attach that carries the report.
+func (report nodeWish) properties() amqp.Raw {
+	if report == anyNode {
+		return nil
+	}
+	return queuelink.MulticastProperties(report == topicNode)
 }

@@ -13,7 +13,6 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/problem"
-	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/edgeproto"
 	"qdrouter/router/internal/incident"
 )
@@ -274,8 +273,8 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	if source.Address.V == edgeTracking {
 		a.DesiredCapabilities, a.OfferedCapabilities = trackingCapabilities, amqp.AppendSymbol(nil, capSettlesFirst)
 	}
-	if proxy, ok := owner.(*proxyLink); ok && proxy.wish() != anyNode {
-		a.Properties = queuelink.MulticastProperties(proxy.wish() == topicNode)
+	if proxy, ok := owner.(*proxyLink); ok {
+		a.Properties = proxy.wish().properties()
 	}
 	link, err := (&Core{e.core}).Attach(e.active(), class, a, owner)
 	if err != nil {

@@ -261,6 +261,7 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 		return
 	}
 	l.refusal = nil
+	l.takeFirstReport(a)
 	l.perform(l.Created())
 	switch {
 	case l.link == nil: // no longer wanted

@@ -256,6 +256,21 @@ func TestMulticastOutlastsTheRouterWithItsSection(t *testing.T) {
 	}
 }
 
+func TestEdgeRouterFollowsItsRestartedInteriorRouter(t *testing.T) {
+	t.Parallel()
+	for _, distribution := range []string{"balanced", "multicast"} {
+		Simulated(t, distribution, func(t *Simulation) {
+			c := startChain(t, newsSection("multicast"), "A")
+			consumers, sender := c.listen(t, []string{"E1"}), c["E1"].Connect(t).Sender(Named, "news")
+			KillAndWait(c["A"])
+			c["A"].ReplaceSection(newsSection("multicast"), newsSection(distribution))
+			Start(c["A"])
+			time.Sleep(time.Minute)
+			expectSpread(t, sender, consumers, distribution == "multicast")
+		})
+	}
+}
+
 func TestOwnSectionBeatsAnotherRoutersMulticast(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
