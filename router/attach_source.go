@@ -2,6 +2,7 @@ package router
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"qdrouter/address"
@@ -118,11 +119,17 @@ func (co *core) checkRequest(l *link, a *amqp.Attach, v attachDecision) *amqp.Er
 	return refusal
 }
 
-// mixesKinds reports whether the new link l asks for a topic where the network refuses that, or would
-// end this router's subscribers by consuming as from a queue. The address at is unconfigured.
+// mixesKinds reports whether the new link l would use the unconfigured address at as a topic while it
+// is used as a queue, or the reverse.
 func (co *core) mixesKinds(at *addressEntry, l *link) bool {
-	if l.wish == topicNode {
-		return at.distribution() != Multicast && co.refusesTopic(at)
+	if l.wish != topicNode {
+		return l.wish == queueNode && l.out != nil && at.spread.subscribers > 0 && at.spread.queueConsumers == 0 && at.spread.usual != Multicast
 	}
-	return l.wish == queueNode && l.out != nil && at.spread.subscribers > 0 && at.spread.queueConsumers == 0 && at.spread.usual != Multicast
+	if at.distribution() == Multicast || !co.refusesTopic(at) {
+		return false
+	}
+	// Another router's refusal may stand for a section, which admits publishers: it can lead to a broker's topic.
+	return l.out != nil || slices.ContainsFunc(at.outs.appendTo(nil), func(out *outLink) bool {
+		return out.wish == queueNode && out.conn.opts.Role != RoleEdge
+	})
 }

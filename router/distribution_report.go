@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -183,11 +184,21 @@ func (l *link) noteFirstReport(a *amqp.Attach) {
 	}
 }
 
-// takeFirstReport applies the report in the interior router's answer to a proxy link. It replaces what
-// the edge router has remembered from an earlier link.
+// relearnTime is how long a restarted interior router may take to hear again that an address is multicast.
+const relearnTime = 30 * time.Second
+
+// takeFirstReport applies the report in the interior router's answer to a proxy link. If there is none,
+// the edge router keeps the report of an earlier link for relearnTime.
 func (l *proxyLink) takeFirstReport(answer *amqp.Attach) {
-	if l.link.wish = wishInProperties(answer.Properties); l.link.wish != anyNode || l.p.a.spread.heard {
-		l.p.e.core.reviewReports(l.p.a)
+	co, a, answered := l.p.e.core, l.p.a, l.link
+	if answered.wish = wishInProperties(answer.Properties); answered.wish != anyNode {
+		co.reviewReports(a)
+	} else if a.spread.heard {
+		co.after(relearnTime, func() {
+			if l.link == answered {
+				co.reviewReports(a)
+			}
+		})
 	}
 }
 

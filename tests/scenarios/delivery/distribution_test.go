@@ -191,8 +191,9 @@ func TestEdgeRoutersBalancedSectionRefusesATopic(t *testing.T) {
 	Simulated(t, "a publisher", func(t *Simulation) {
 		c := startChain(t, newsSection("balanced"), "E1", "E2")
 		consumers := c.listen(t, []string{"E1", "E2"})
-		c["B"].Connect(t).Sender(Named, "news", WithCapability("topic"))
-		expectSpread(t, c["B"].Connect(t).Sender(Named, "news"), consumers, false)
+		for _, from := range chainIDs {
+			expectSpread(t, c[from].Connect(t).Sender(Named, "news", WithCapability("topic")), consumers, false)
+		}
 	})
 	Simulated(t, "subscribers", func(t *Simulation) {
 		c := startChain(t, newsSection("balanced"), "E1")
@@ -269,6 +270,21 @@ func TestEdgeRouterFollowsItsRestartedInteriorRouter(t *testing.T) {
 			expectSpread(t, sender, consumers, distribution == "multicast")
 		})
 	}
+}
+
+func TestEdgeRouterKeepsItsMulticastWhileTheRestartedInteriorRouterLearnsIt(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c := startChain(t, "")
+		c.listen(t, []string{"B"}, WithCapability("topic"))
+		consumers, sender := c.listen(t, []string{"E1"}), c["E1"].Connect(t).Sender(Named, "news")
+		KillAndWait(c["A"])
+		heal := t.CutOff(c["B"])
+		Start(c["A"])
+		time.Sleep(10 * time.Second)
+		expectSpread(t, sender, consumers, true)
+		heal()
+	})
 }
 
 func TestOwnSectionBeatsAnotherRoutersMulticast(t *testing.T) {
