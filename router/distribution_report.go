@@ -190,15 +190,11 @@ const relearnTime = 30 * time.Second
 // takeFirstReport applies the report in the interior router's answer to a proxy link. If there is none,
 // the edge router keeps the report of an earlier link for relearnTime.
 func (l *proxyLink) takeFirstReport(answer *amqp.Attach) {
-	co, a, answered := l.p.e.core, l.p.a, l.link
-	if answered.wish = wishInProperties(answer.Properties); answered.wish != anyNode {
+	co, a := l.p.e.core, l.p.a
+	if l.link.wish = wishInProperties(answer.Properties); l.link.wish != anyNode {
 		co.reviewReports(a)
 	} else if a.spread.heard {
-		co.after(relearnTime, func() {
-			if l.link == answered {
-				co.reviewReports(a)
-			}
-		})
+		co.after(relearnTime, func() { co.reviewReports(a) })
 	}
 }
 

@@ -272,6 +272,30 @@ func TestEdgeRouterFollowsItsRestartedInteriorRouter(t *testing.T) {
 	}
 }
 
+func TestEdgeRouterWithShortLivedLinksFollowsItsRestartedInteriorRouter(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c := startChain(t, newsSection("multicast"), "A")
+		consumers, sender := c.listen(t, []string{"E1"}), c["E1"].Connect(t).Sender(Named, "news")
+		KillAndWait(c["A"])
+		c["A"].ReplaceSection(newsSection("multicast"), newsSection("balanced"))
+		Start(c["A"])
+		for range 4 { // the address always has a link, but no link lasts for 30 s
+			time.Sleep(10 * time.Second)
+			for _, l := range consumers {
+				l.Detach()
+			}
+			time.Sleep(time.Second)
+			consumers = c.listen(t, []string{"E1"})
+			time.Sleep(10 * time.Second)
+			sender.Detach()
+			time.Sleep(time.Second)
+			sender = c["E1"].Connect(t).Sender(Named, "news")
+		}
+		expectSpread(t, sender, consumers, false)
+	})
+}
+
 func TestEdgeRouterKeepsItsMulticastWhileTheRestartedInteriorRouterLearnsIt(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
