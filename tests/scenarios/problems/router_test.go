@@ -591,7 +591,7 @@ func TestDefaultDistributionIsCompared(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ atA, atB, want string }{
 		{"multicast", "multicast", "routers checked: A, B"},
-		{"multicast", "closest", "routers have the same address sections"},
+		{"multicast", "closest", "routers treat each configured address alike"},
 		{"closest", "multicast", "is (closest at router A but multicast at router B|multicast at router B but closest at router A)"},
 	} {
 		Simulated(t, c.atA+" and "+c.atB, func(t *Simulation) {

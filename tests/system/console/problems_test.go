@@ -85,7 +85,7 @@ queue { name: beta/orders; deadLetterAddress: beta/missing }
 func TestConsoleShowsRoutersThatDisagree(t *testing.T) {
 	t.Parallel()
 	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{
-		"A": consoleListener, "B": "address { prefix: news; distribution: multicast }\n"}})
+		"A": consoleListener + "address { prefix: news; distribution: balanced }\n", "B": "address { prefix: news; distribution: multicast }\n"}})
 	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.Nodes["A"].Proc.Port(t, "web")))
 	c.waitIn(".problems li", "Routers disagree about news", "multicast at router B but balanced at router A", "warning")
 

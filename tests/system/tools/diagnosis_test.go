@@ -168,10 +168,14 @@ var routingFaults = []faultCase{
 			testnet.ConfSection("autoLink", "address: q", "direction: out", "containerId: b1") + testnet.ConfSection("autoLink", "address: q", "direction: in", "containerId: b1"),
 		provoke: func(s faultScene) { s.consume("A", "q", withCredit, acceptMessage) },
 		why:     "Routers disagree about q…waypoint…router A has no address section…worker", doctor: "FAIL…Routers disagree about q…router A has no"},
-	{name: "multicast on one router only", atA: testnet.ConfSection("address", "prefix: q", "distribution: multicast"), provoke: func(s faultScene) {
-		waitFirstLine(s.Network, "A", "warn…Routers disagree about q…multicast at router A", "--doctor")
-		sendAndConsume(withCredit, acceptMessage)(s)
-	}, why: "multicast at router A but balanced at router B", doctor: "FAIL…multicast at router A but balanced at router B"},
+	{name: "multicast on one router only", atA: testnet.ConfSection("address", "prefix: q", "distribution: multicast"),
+		provoke: sendAndConsume(withCredit, acceptMessage), why: "delivery is not blocked"},
+	{name: "multicast and balanced sections",
+		atA: testnet.ConfSection("address", "prefix: q", "distribution: multicast"), atB: testnet.ConfSection("address", "prefix: q", "distribution: balanced"),
+		provoke: func(s faultScene) {
+			waitFirstLine(s.Network, "A", "warn…Routers disagree about q…multicast at router A", "--doctor")
+			sendAndConsume(withCredit, acceptMessage)(s)
+		}, why: "multicast at router A but balanced at router B", doctor: "FAIL…multicast at router A but balanced at router B"},
 }
 
 var queueFaults = []faultCase{
@@ -267,7 +271,7 @@ func (c faultCase) run(t *testing.T) {
 	}
 	if c.doctor == "" {
 		s.WaitHealthy("A")
-	} else if out := waitFirstLine(s.Network, "A", c.doctor, "--doctor"); hasAll(out, []string{"disagree", "have the same address sections"}) {
+	} else if out := waitFirstLine(s.Network, "A", c.doctor, "--doctor"); hasAll(out, []string{"disagree", "treat each configured address alike"}) {
 		t.Errorf("--doctor contradicts itself:\n%s", out)
 	}
 }

@@ -49,10 +49,20 @@ var topicFaults = []faultCase{
 	}, why: "The topic q is unavailable", doctor: "FAIL…Router B is unreachable"},
 	{name: "selector at a multicast address",
 		atA: testnet.ConfSection("address", "prefix: q", "distribution: multicast"), atB: testnet.ConfSection("address", "prefix: q", "distribution: multicast"),
-		provoke: sendAndConsume(redOnly, acceptMessage),
-		why:     "Consumer worker…(selector) that has no effect", doctor: "FAIL…Consumer worker…(selector) that has no effect"},
-	{name: "durable subscription at a plain address", provoke: func(s faultScene) { s.consume("B", "q", durableAudit, nil) },
-		why: "Consumer worker…(durable subscription) that has no effect", doctor: "FAIL…Consumer worker…(durable subscription)"},
+		provoke: refusedConsumer(redOnly),
+		why:     "worker…a selector needs one…add a topic section", doctor: "FAIL…Link of worker…refused…a selector needs one"},
+	{name: "durable subscription at a plain address", provoke: refusedConsumer(durableAudit),
+		why: "worker…a durable subscription needs one…add a topic section", doctor: "FAIL…Link of worker…refused…a durable subscription needs one"},
+}
+
+// refusedConsumer returns a fault in which router B refuses the attach of a consumer.
+func refusedConsumer(o amqp.ReceiverOptions) func(faultScene) {
+	return func(s faultScene) {
+		session, ctx := s.session("B", "worker")
+		if _, err := session.NewReceiver(ctx, "q", &o); err == nil {
+			s.T.Fatal("the consumer was not refused")
+		}
+	}
 }
 
 // A second consumer of an exclusive subscription is refused. The topic works all the same.
