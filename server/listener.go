@@ -92,6 +92,7 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		Options:     p.options,
 		Offer:       func(peer *security.Peer) sasl.Offer { return s.sasl.Offer(p.settings, peer) },
 		RequireAuth: p.settings.AuthenticatePeer,
+		OwnAccount:  s.ownAccountTest(e),
 		Limit:       handshakeTimeout(e),
 		Log:         routerLog{s.logs},
 
