@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 )
 
 // The standard management operations. Requests may spell them in any case.
@@ -47,10 +48,10 @@ func (a *Agent) handle(req Request) Response {
 	}
 	var resp Response
 	hadBroker := a.entities.count["broker"] > 0
-	switch e := authorize(req.requester, op); {
+	switch e := authorize(req.requester, k, op); {
 	case e != nil:
 		resp = a.refuse(op, &req, e)
-	case req.requester.Confined():
+	case req.requester.Confined(), req.requester.Scope == access.None && req.requester.Space != "":
 		resp = a.handleTenant(k, op, &req)
 	case k != nil:
 		resp = a.handleCore(k, op, &req)

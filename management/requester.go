@@ -29,26 +29,35 @@ func (a *Agent) requesterOf(connection uint64) *access.Requester {
 			who.User = c.User
 		}
 	}
-	who.Permissions = a.core.RightsOf(connection).Permissions(space)
+	who.Permissions = a.core.PermissionsOf(connection)
 	host, _, _ := net.SplitHostPort(who.Host)
 	who.QuotaUser = queuelink.User(who.User, string(space), host)
 	return who
 }
 
 var (
-	errNoManagement = &statusError{statusForbidden, "Management is not permitted: managementScope of your group is none"}
-	errReadOnly     = &statusError{statusForbidden, "Your access is read-only, without browsing or backups: allowManagementChanges of your group is no"}
+	errNoManagement    = &statusError{statusForbidden, "Management is not permitted: managementScope of your group is none"}
+	errReadOnly        = &statusError{statusForbidden, "Your access is read-only, without browsing or backups: allowManagementChanges of your group is no"}
+	errUngrantedGroup  = &statusError{statusForbidden, "Management is not permitted: your group has no managementScope"}
+	errUngrantedChange = &statusError{statusForbidden, access.UngrantedChange}
 )
 
-// authorize returns why the requester may not use an operation at all, or nil (MG 9).
-func authorize(who *access.Requester, op string) *statusError {
+// authorize returns why the requester may not use an operation on the type k at all, or nil (MG 9). k is nil
+// unless it is a core type.
+func authorize(who *access.Requester, k *entityKind, op string) *statusError {
 	switch {
+	case k != nil && k.Name == "router.connection.linkRoute" && who.RouteLinks: // they are the connection's own
+		return nil
+	case who.Scope == access.None && who.Ungranted:
+		return errUngrantedGroup
 	case who.Scope == access.None:
 		return errNoManagement
-	case !who.Change && !config.Looks(op):
-		return errReadOnly
+	case who.Change || config.Looks(op):
+		return nil
+	case who.Ungranted:
+		return errUngrantedChange
 	}
-	return nil
+	return errReadOnly
 }
 
 // refuse logs an unauthorized request with its sender, and returns the error reply.

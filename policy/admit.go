@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/internal/access"
 	"qdrouter/internal/bearer"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/router"
@@ -16,13 +18,27 @@ import (
 func (p *Policy) Admit(o *router.Opening) router.Admission {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	var a router.Admission
 	switch {
-	case !p.enabled, o.Role == router.RoleInterRouter, !o.Incoming && (o.Vhost == "" || o.Role == router.RoleEdge): // CFG P12, EDGE 5.5
-		return router.Admission{Rights: p.rightsFromGrants(o.Grants), Denials: &p.denials}
+	case !p.appliesTo(o):
+		a = router.Admission{Rights: p.rightsFromGrants(o.Grants), Denials: &p.denials}
 	case o.Incoming:
-		return p.admitClient(o)
+		a = p.admitClient(o)
+	default:
+		a = p.admitServer(o)
 	}
-	return p.admitServer(o)
+	was := p.standingOf(o)
+	a.Outdated = func() string {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return was.changeTo(p.standingOf(o))
+	}
+	return a
+}
+
+// appliesTo reports whether a vhost's group decides on a peer (CFG P12, EDGE 5.5).
+func (p *Policy) appliesTo(o *router.Opening) bool {
+	return p.enabled && o.Role != router.RoleInterRouter && (o.Incoming || (o.Vhost != "" && o.Role != router.RoleEdge))
 }
 
 // admitServer returns the rights of the peer of a connector (CFG P24).
@@ -163,7 +179,7 @@ func (p *Policy) rightsFromGrants(g *router.Grants) *router.Rights {
 	return &router.Rights{
 		Group:   "the authentication service",
 		Sources: address.NewList(g.Receive), Targets: address.NewList(g.Send),
-		DynamicSource: true, AnonymousSender: true,
+		DynamicSource: true, AnonymousSender: true, FromService: true, ListsAgent: slices.ContainsFunc(g.Send, access.ItemNamesAgent),
 	}
 }
 
@@ -176,7 +192,7 @@ func (g *group) rightsWithGrants(grants *router.Grants) *router.Rights {
 		r.Sources = address.NewList(grants.Receive)
 	}
 	if !g.targetsArePatterns {
-		r.Targets = address.NewList(grants.Send)
+		r.Targets, r.ListsAgent = address.NewList(grants.Send), slices.ContainsFunc(grants.Send, access.ItemNamesAgent)
 	}
 	return &r
 }

@@ -27,9 +27,17 @@ type Policy struct {
 
 	mu sync.Mutex // guards the fields below; never held while blocking
 	settings
-	names  *config.Vhosts
-	vhosts map[string]*vhost // by hostname
-	rates  rateAccounts
+	names   *config.Vhosts
+	vhosts  map[string]*vhost // by hostname
+	rates   rateAccounts
+	changed func() // see OnChange
+}
+
+// OnChange makes each later change call f, which must not block.
+func (p *Policy) OnChange(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.changed = f
 }
 
 // settings are the attributes of the policy section.
@@ -135,6 +143,9 @@ func (p *Policy) Change(section *config.Entity, gone, come []*config.Entity) (co
 		updateNames(names, gone, come, new([]error)) // cannot fail: checked above
 		p.replaceRules(gone, made)
 		p.updateRates()
+		if p.changed != nil {
+			p.changed()
+		}
 	}, nil
 }
 

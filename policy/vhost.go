@@ -3,6 +3,7 @@ package policy
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"math"
 	"slices"
@@ -47,7 +48,8 @@ type group struct {
 
 	frameSize, sessions, window            uint32
 	rights                                 *router.Rights
-	sourcesArePatterns, targetsArePatterns bool // the sources and the targets, respectively, are patterns
+	rightsDigest                           [sha256.Size]byte // equal for groups that give the same rights
+	sourcesArePatterns, targetsArePatterns bool              // the sources and the targets, respectively, are patterns
 }
 
 // compile builds the rules of a vhost that has passed config.CheckVhost. It fails only on an item of remoteHosts that cannot be
@@ -130,7 +132,9 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		WaypointLinks: g.Bool("allowWaypointLinks"), FallbackLinks: g.Bool("allowFallbackLinks"),
 		DynamicLinkRoutes: g.Bool("allowDynamicLinkRoutes"), AdminStatusUpdate: g.Bool("allowAdminStatusUpdate"),
 		ReadOnly: !g.Bool("allowManagementChanges"), MaxPriority: uint8(g.Int("maxPriority")),
+		NamesManagement: g.NamesManagement(), ListsAgent: g.ListsAgent(),
 	}
+	made.rightsDigest = sha256.Sum256(fmt.Appendln(nil, made.name, maxMessageSize, g.RightsText()))
 	if g.Has("clientIds") {
 		made.rights.ClientIDs = address.NewList(g.List("clientIds"))
 	}

@@ -39,8 +39,8 @@ func (ce clientEnd) prepare(a *amqp.Attach, name string) {
 // prepareRelay sets up an incoming link from another router that this router extends towards a
 // broker. It turns off the per-message policy checks, which the client's router has made.
 func (ce clientEnd) prepareRelay(a *amqp.Attach, to queuelink.Address) {
-	ce.in.depth, ce.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
-	if to.Claimant != "" {                            // the clients' size limit does not apply to claims; the broker's memory limits them
+	ce.in.depth, ce.in.rights, ce.in.checksUserID = amqp.DepthHeader, nil, false // the client's router has checked the message
+	if to.Claimant != "" {                                                       // the clients' size limit does not apply to claims; the broker's memory limits them
 		ce.conn.lock()
 		ce.in.sizeLimit = math.MaxInt
 		ce.conn.unlock()
@@ -326,7 +326,7 @@ func (be brokerEnd) start(a *amqp.Attach) {
 		}
 		if link.in != nil {
 			link.in.depth = amqp.DepthHeader
-			link.in.rights = nil
+			link.in.rights, link.in.checksUserID = nil, false
 			link.in.fromQueue = true
 			link.amqp.Revocable = true
 			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), bl.feedsClient

@@ -184,6 +184,7 @@ func (r *Router) sendToEntry(a *addressEntry, to string, msg []byte, only *Conn)
 		if l := &legs[i]; len(msg) > streamThreshold && l.out.needsStreamLink(l.a) {
 			l.out = cmp.Or(l.out.conn.ownStreamLink(l.out.neighbour), l.out)
 		}
+		legs[i].out.conn.noteRequest(m)
 		r.sendCopy(&legs[i], nil, creditHold{}, b)
 	}
 	if len(legs) > 0 {

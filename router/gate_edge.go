@@ -82,21 +82,29 @@ func (c *Conn) owesReply(to address.Name) bool {
 	return c.requesters.names.Has(to)
 }
 
-var rejectForeignReply = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
-	Condition: amqp.ErrCondUnauthorizedAccess, Description: "an edge router may ask for the shared file only with its own reply address"}))
+var (
+	rejectForeignReply = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
+		Condition: amqp.ErrCondUnauthorizedAccess, Description: "an edge router may ask for the shared file only with its own reply address"}))
+	rejectSharedText = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
+		Condition: amqp.ErrCondUnauthorizedAccess, Description: "an edge router may only ask for the shared file"}))
+)
 
-// asksForItself reports whether a message for a source of the shared file may pass. A restricted edge
-// router must give its own reply address, which a source at another router could not check. It could
-// otherwise flood other sites with the text, or fill the source's queue (CFG B44).
-func (c *Conn) asksForItself(m *message) bool {
-	if c.opts.Role != RoleEdge || !c.opts.Incoming || !c.principal().IsRestricted() {
-		return true
+// checkSharedRequest returns the outcome rejected unless the peer may send m to a router's address for
+// the shared file (CFG B44). An edge router is never a source, so it may send only requests. A restricted
+// one must give its own reply address, which a source at another router could not check. It could
+// otherwise flood other sites with the text, or fill the source's queue.
+func (c *Conn) checkSharedRequest(m *message) amqp.Raw {
+	if c.opts.Role != RoleEdge || !c.opts.Incoming {
+		return nil
 	}
-	s, err := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.incomplete)
-	if err != nil {
-		return false
+	replyTo, isRequest := access.ReadConfigurationRequest(m.payload)
+	if !isRequest || m.incomplete {
+		return rejectSharedText
 	}
-	replyTo, _, _ := s.ReplyTo(m.payload)
 	own := c.r.lookup(address.NewKey(address.Edge, c.ContainerID()))
-	return string(replyTo) == access.EdgeConfiguration(c.ContainerID()) && own != nil && own.fwd.Load().consumerOn(c) != nil
+	isOwn := replyTo == access.EdgeConfiguration(c.ContainerID()) && own != nil && own.fwd.Load().consumerOn(c) != nil
+	if c.principal().IsRestricted() && !isOwn {
+		return rejectForeignReply
+	}
+	return nil
 }

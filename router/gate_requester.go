@@ -40,10 +40,39 @@ func (r *Router) RightsOf(connection uint64) *Rights {
 	return noRights
 }
 
+// PermissionsOf returns the management rights of a connection's peer, under the rules of [Router.RightsOf].
+func (r *Router) PermissionsOf(connection uint64) access.Permissions {
+	if connection == 0 {
+		return access.All
+	}
+	r.connMu.Lock()
+	c := r.conns[connection]
+	r.connMu.Unlock()
+	if c == nil || c.remote.Load() == peerBeforeOpen {
+		return access.Permissions{}
+	}
+	return c.principal().Permissions()
+}
+
+// checkLooks refuses a request for another router's agent unless it only looks, because an agent of
+// Qpid Dispatch would carry out any request. It reports false if more of the message must arrive first.
+func (m *message) checkLooks(complete bool) bool {
+	s, err := amqp.WalkMessage(m.payload, amqp.DepthApplicationProperties, complete)
+	if err == amqp.ErrNeedMore {
+		return false
+	}
+	if err != nil {
+		m.refusal = rejectInvalidMessage
+	} else if refusal := gate.CheckLooks(s.ApplicationProperties.Value(m.payload)); refusal != nil {
+		m.refusal = amqp.AppendRejected(nil, refusal)
+	}
+	return true
+}
+
 // requester describes the sender of a message for a subscriber in this process.
 func (c *Conn) requester(m *message) *access.Requester {
 	p := c.remote.Load()
-	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.opts.User, Host: c.opts.Host, Container: p.container, Directed: c.isDirected(m)}
+	q := &access.Requester{Permissions: c.principal().Permissions(), User: c.opts.User, Host: c.opts.Host, Container: p.container, Directed: c.isDirected(m)}
 	q.QuotaUser, q.Restricted = c.quotaUser(), !c.principal().UsesAll()
 	q.MayBeTenant = p.tenant != ""
 	if c.opts.Role.OfRouters() {
@@ -68,7 +97,7 @@ func (c *Conn) signRequest(notes *annotation.Section) {
 		notes.Requester = []byte(cmp.Or(c.opts.User, "anonymous"))
 		notes.Withheld = uint8(access.NoTenant)
 	}
-	may := p.rights.Permissions(p.tenant)
+	may := c.principal().Permissions()
 	notes.Withheld |= uint8(may.Withheld())
 	if !c.principal().UsesAll() {
 		notes.Withheld |= uint8(access.SomeAddresses)

@@ -17,6 +17,7 @@ func TestAdmission(t *testing.T) {
 	g := newRig(t, func(o *Options) {
 		o.Admit = func(p *Opening) Admission {
 			asked = append(asked, *p)
+			asked[len(asked)-1].Conn = nil
 			return Admission{Vhost: "acme", MaxFrameSize: 2000, MaxSessions: 3, SessionWindow: 5000, Leave: func() { left++ }}
 		}
 	})

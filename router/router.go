@@ -128,6 +128,7 @@ type core struct {
 	queueBindings  bindingTable
 	calls          map[*brokerCall]queuelink.Host // calls in progress that must fail if their broker becomes unreachable
 	stopsBrokers   bool                           // the router and its brokers are about to stop
+	reviewIsDue    bool                           // reviewAdmissions is scheduled
 	clientIDs      *clientid.Registry
 	merges         *merge.Set
 	join           joinState

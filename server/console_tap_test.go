@@ -43,7 +43,7 @@ func TestConsoleTap(t *testing.T) {
 	t.Parallel()
 	users := filepath.Join(t.TempDir(), "users")
 	var groups []string
-	rights := map[string]string{"boss": `"sources": "*"`, "clerk": `"sources": "orders"`, "viewer": `"sources": "*", "allowManagementChanges": false`}
+	rights := map[string]string{"boss": `"sources": "*", "managementScope": "network"`, "clerk": `"sources": "orders", "managementScope": "network"`, "viewer": `"sources": "*", "allowManagementChanges": false`}
 	for name, own := range rights {
 		if err := security.AddUser(users, name, "secret"); err != nil {
 			t.Fatal(err)

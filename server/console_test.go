@@ -73,7 +73,7 @@ func TestConsoleUsers(t *testing.T) {
 		return `"` + name + `": {"users": "` + name + `", "remoteHosts": "*", "allowDynamicSource": true, ` + more + `}`
 	}
 	r := start(t, section("router", "mode: standalone", "id: R", "usersFile: "+users)+section("policy", "enableVhostPolicy: yes")+
-		section("vhost", "hostname: $default", "groups: {\n"+group("boss", `"sources": "*", "targets": "*"`)+",\n"+
+		section("vhost", "hostname: $default", "groups: {\n"+group("boss", `"sources": "*", "targets": "*", "managementScope": "network"`)+",\n"+
 			group("viewer", `"sources": "*", "targets": "*", "allowManagementChanges": false`)+",\n"+group("stranger", `"targets": "orders"`)+"\n}")+
 		section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes", "authenticatePeer: yes", "saslMechanisms: PLAIN"))
 	create := `{"operation": "CREATE", "type": "org.apache.qpid.dispatch.router.config.address", "name": "n", "attributes": {"prefix": "news"}}`

@@ -78,7 +78,6 @@ func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 	o.MultiTenant = e.Bool("multiTenant")
 	o.UniqueClientIDs = e.Bool("uniqueClientIds") && o.Role == router.RoleNormal
 	o.Undelivered = undeliveredOf(e)
-	o.Granted = listenerGrants(e)
 	o.PolicyVhost = e.Str("policyVhost")
 	if urls := e.Str("failoverUrls"); urls != "" {
 		list, err := failoverList(urls)

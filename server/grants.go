@@ -1,17 +1,156 @@
 package server
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"net"
+	"slices"
+	"strings"
+	"sync"
 
+	"qdrouter/amqp"
+	"qdrouter/amqp/sasl"
 	"qdrouter/config"
 	"qdrouter/router"
+	"qdrouter/security"
 	"qdrouter/transport"
 )
 
-// This file gives a listener's connections the rights that its section grants (SEC 10).
+// This file gives a listener's connections the rights that its section grants, and decides who may join
+// as a router (SEC 10).
 
-func listenerGrants(e *config.Entity) router.ListenerGrants {
-	return router.ListenerGrants{Managers: e.Managers(), Anonymous: e.InvitesAnonymous(), UserIDProxy: e.Bool("allowUserIdProxy")}
+// The terms of a listener are the settings that decide on its peers' rights.
+type terms struct {
+	options    router.ConnOptions
+	ownAccount bool // the listener recognizes the router's own account
+	issuer     string
+	profile    func() *security.Profile // nil without TLS
+}
+
+// listenerTerms holds the terms of the present listeners. The router's core reads them, so no other
+// lock is taken under mu.
+type listenerTerms struct {
+	mu         sync.Mutex
+	byIdentity map[string]*terms
+}
+
+// applyTerms adds the grants of a new listener to its plan, and applies them to the open connections of
+// a listener that it replaces.
+func (s *Server) applyTerms(e *config.Entity, p *listenerPlan) {
+	identity, _ := config.Identity(e, nil)
+	p.options.Granted = router.ListenerGrants{
+		Listener: identity, NeedsLogin: p.settings.AuthenticatePeer, NeedsTLS: p.settings.RequireSSL || p.settings.RequireEncryption,
+		Managers: e.Managers(), Anonymous: e.InvitesAnonymous(), UserIDProxy: e.Bool("allowUserIdProxy"),
+	}
+	if e.Has("cluster") && p.profile != nil { // its TLS admits only the members
+		p.options.Granted.Managers = []string{"*"}
+	}
+	s.terms.put(&terms{p.options, e.TrustsOwnAccount(), p.settings.TokenIssuer, p.profile})
+	s.router.ReviewAdmissions()
+}
+
+func (l *listenerTerms) put(t *terms) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byIdentity == nil {
+		l.byIdentity = map[string]*terms{}
+	}
+	l.byIdentity[t.options.Granted.Listener] = t
+}
+
+func (l *listenerTerms) remove(identity string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.byIdentity, identity)
+}
+
+func (l *listenerTerms) all() []*terms {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Values(l.byIdentity))
+}
+
+// of returns the terms of a connection's listener, or of the one that has taken its name or address. It
+// returns nil if there is none.
+func (l *listenerTerms) of(o *router.ConnOptions) *terms {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t := l.byIdentity[o.Granted.Listener]; t != nil || o.Granted.Listener == "" {
+		return t
+	}
+	for _, identity := range slices.Sorted(maps.Keys(l.byIdentity)) {
+		t := l.byIdentity[identity]
+		if (o.Name != "" && t.options.Name == o.Name) || (t.options.Listener == o.Listener && !strings.HasSuffix(o.Listener, ":0")) {
+			return t
+		}
+	}
+	return nil
+}
+
+// admitPeer implements [router.Options.Admit]: it applies the listener's terms, and then the policy.
+func (s *Server) admitPeer(o *router.Opening) router.Admission {
+	if told, why := s.listenerRefusalOf(o); told != "" {
+		return router.Admission{Refused: told + why, Told: &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: told}}
+	}
+	a := s.policy.Admit(o)
+	byPolicy := a.Outdated
+	a.Outdated = func() string {
+		told, why := s.listenerRefusalOf(o)
+		return cmp.Or(told+why, byPolicy())
+	}
+	return a
+}
+
+// listenerRefusalOf returns why a peer cannot have the rights with which it has connected: the text that it
+// may be told, and the details for the log. told is "" if it can.
+func (s *Server) listenerRefusalOf(o *router.Opening) (told, why string) {
+	now := *o.Conn
+	t := s.terms.of(o.Conn)
+	if t == nil { // a connector's peer, or the listener is deleted (CFG L7)
+		t = &terms{options: now, ownAccount: true}
+	}
+	now.Granted, now.OwnAccount = t.options.Granted, now.OwnAccount && t.ownAccount
+	switch was, is := o.Conn, &t.options; {
+	case !o.Incoming:
+		return "", ""
+	case was.Role != is.Role, was.PolicyVhost != is.PolicyVhost, was.MultiTenant != is.MultiTenant,
+		!was.HasLoggedIn() && is.Granted.NeedsLogin && !was.Granted.NeedsLogin,
+		!was.Encrypted && is.Granted.NeedsTLS && !was.Granted.NeedsTLS,
+		was.IsManager() != now.IsManager(),
+		was.HasLoggedIn() && was.Granted.UserIDProxy != is.Granted.UserIDProxy:
+		return "the listener's settings have changed", ""
+	case !now.Role.OfRouters(), now.IsManager():
+		return "", ""
+	case !now.HasLoggedIn() && !now.Granted.Anonymous:
+		return "this listener admits routers of other accounts and machines only with a login: set one up, or give the listener authenticatePeer: no", ""
+	case now.Role == router.RoleEdge && s.policy.IsEnabled(): // the peer gets the rights of its group
+		return "", ""
+	case len(now.Granted.Managers) > 0:
+		return fmt.Sprintf("a router has all rights, and the user %s is not among the listener's managers", now.User), ""
+	case !now.HasLoggedIn():
+		return "", ""
+	}
+	if group, isListed := s.policy.RestrictingGroup(o); group != "" && (isListed || s.isClientLogin(t, &now)) {
+		return fmt.Sprintf("a router has all rights, but the policy restricts the user %s: use another account, or list it in the listener's managers", now.User), " (" + group + ")"
+	}
+	return "", ""
+}
+
+// isClientLogin reports whether a listener to which the policy applies could take the same login as the
+// listener t has.
+func (s *Server) isClientLogin(t *terms, o *router.ConnOptions) bool {
+	return slices.ContainsFunc(s.terms.all(), func(other *terms) bool {
+		switch {
+		case other.options.Role == router.RoleInterRouter:
+			return false
+		case o.Token != nil:
+			return other.issuer == t.issuer
+		case o.SASL == sasl.External:
+			return t.profile != nil && other.profile != nil && t.profile().SharesCA(other.profile())
+		}
+		return true
+	})
 }
 
 // ownAccountTest returns the function with which a listener recognizes root and the router's own

@@ -366,6 +366,7 @@ func (s *Server) CreateListener(e *config.Entity) error {
 	if err != nil {
 		return err
 	}
+	s.applyTerms(e, &p)
 	l := s.newListener(e, p)
 	s.logConfigured("Listener", e)
 	if why := listenerRefusal(p.settings, s.sasl); why != "" && l.cannotListen() == "" {
@@ -398,6 +399,7 @@ func (s *Server) DeleteListener(identity string) error {
 	if !ok {
 		return fmt.Errorf("no listener %s", identity)
 	}
+	s.terms.remove(identity)
 	l.close()
 	return nil
 }

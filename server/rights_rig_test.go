@@ -20,7 +20,7 @@ import (
 
 // identities are the group settings of each kind of client. Each has a vhost and listeners of its name at every router.
 var identities = map[string]string{
-	"admin":    `"sources": "*", "targets": "*"`,
+	"admin":    `"sources": "*", "targets": "*", "managementScope": "network"`,
 	"readonly": `"sources": "*", "targets": "*", "allowManagementChanges": false`,
 	"viewer":   `"targets": "$management", "allowManagementChanges": false`,
 	"limited":  `"sources": "limited/*", "targets": "limited/*"`,

@@ -413,7 +413,7 @@ func TestChangesAreLoggedWithTheirUser(t *testing.T) {
 }
 
 func TestClosedConnectionHasNoRights(t *testing.T) {
-	if may := start(t, listenerL).router.RightsOf(4711).Permissions(""); may.Change || may.CloseConnections || may.RouteLinks || may.Scope != 0 {
+	if may := start(t, listenerL).router.PermissionsOf(4711); may.Change || may.CloseConnections || may.RouteLinks || may.Scope != 0 {
 		t.Errorf("a connection that does not exist may %+v", may)
 	}
 }

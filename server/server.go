@@ -97,6 +97,8 @@ type Server struct {
 	current       *config.Config // the configuration that was applied last
 	unimplemented []string       // the unimplemented settings that the last warning listed
 
+	terms listenerTerms
+
 	mu         sync.Mutex               // guards the fields below
 	listeners  router.Roster[*listener] // keyed by identity
 	connectors router.Roster[*connector]
@@ -192,7 +194,7 @@ func (s *Server) applyConfig() error {
 		TestHooks:           s.opts.TestHooks,
 		MessageMemory:       messageMemory(s.cfg),
 		Log:                 routerLog{s.logs},
-		Admit:               s.policy.Admit,
+		Admit:               s.admitPeer,
 		Problems:            s.problems,
 		Outages:             s.outages,
 		DirectoryChanged:    s.state.directoryChanged,
@@ -206,6 +208,7 @@ func (s *Server) applyConfig() error {
 			RemoteLSMaxAge: time.Duration(rt.Int("remoteLsMaxAgeSeconds")) * time.Second,
 		},
 	})
+	s.policy.OnChange(s.router.ReviewAdmissions)
 	s.autoLinks = linkroute.NewAutoLinks(s.router)
 	s.monitor = web.NewMonitor(s.router, s.notReadyReasons)
 	s.monitor.Samples, s.monitor.Stalled = s.samples, s.checkStalled

@@ -139,7 +139,7 @@ func (s *Server) receiveShared(q *router.Request) {
 	defer x.mu.Unlock()
 	defer x.notify()
 	if x.follower != nil {
-		if r := shared.DecodeReply(q.Message, x.requestID); r != nil {
+		if r := shared.DecodeReply(q.Message, x.requestID); r != nil && slices.Contains(x.sources, r.Source) {
 			x.follower.Heard(r, time.Now())
 			if r.Packed != nil && (x.arrived == nil || r.Serial > x.arrived.Serial) {
 				x.arrived = r

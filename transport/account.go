@@ -3,6 +3,8 @@ package transport
 import (
 	"net"
 	"os"
+
+	"qdrouter/internal/base/socket"
 )
 
 // A relay is a connection whose bytes may be written by another party than the process at the other
@@ -17,7 +19,7 @@ func IsOwnAccount(nc net.Conn) bool {
 	if remote == nil || local == nil || !remote.IP.IsLoopback() {
 		return false
 	}
-	uid, found := socketOwner(remote, local)
+	uid, found := socket.Owner(remote, local)
 	return found && (uid == 0 || uid == os.Geteuid())
 }
 

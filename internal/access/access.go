@@ -34,12 +34,17 @@ type Permissions struct {
 	CloseConnections bool
 	RouteLinks       bool // may create link routes for its own connection
 	Restricted       bool // policy denies the client some sources or targets
+	Ungranted        bool // Change, and under a policy the scope, is lacking because no setting grants it
 
 	MaxPriority uint8 // the highest priority that a tenant may give to an address; 0 = no limit
 }
 
-// All are the permissions of a client that is subject to no policy and is not a tenant.
+// All are the permissions of a manager that is subject to no policy and is not a tenant.
 var All = Permissions{Scope: Network, Change: true, CloseConnections: true, RouteLinks: true}
+
+// UngrantedChange is the refusal for a client that may look, but has no grant to change the router.
+const UngrantedChange = "Your access is read-only, without browsing or taps. Add your user to the listener's attribute managers, " +
+	"or connect without a login, as root or as the router's account, to a listener with host 127.0.0.1"
 
 // Withheld is a set of permissions that a requester lacks. It travels with a request to another
 // router, so its values are part of the protocol (MG 9).
@@ -132,6 +137,17 @@ func NamesAgent(to string) bool {
 	return strings.HasSuffix(to, Agent) || strings.HasSuffix(to, InternalAgent)
 }
 
+// NamesRouterAgent reports whether a name is that of a router's agent, and not of a broker's, such as orders/$management.
+func NamesRouterAgent(name string) bool {
+	return NamesAgent(name) && (name[0] == '$' || strings.HasPrefix(name, "_local/") || NamesRouter(address.NameOf(name)))
+}
+
+// ItemNamesAgent reports whether an item of a policy's targets spells out the name of a router's agent.
+func ItemNamesAgent(item string) bool {
+	name := address.NameOf(strings.TrimSuffix(item, "*")).String()
+	return NamesAgent(name) && strings.ContainsAny(name[:1], "$_*#") && !strings.HasPrefix(name, address.UserToken)
+}
+
 // InteriorAgent returns the address of an interior router's agent.
 func InteriorAgent(router string) string { return "_topo/0/" + router + "/" + Agent }
 
@@ -142,6 +158,9 @@ func EdgeAgent(router string) string { return "_edge/" + router + "/" + Agent }
 func NamesRouter(to address.Name) bool {
 	return strings.HasPrefix(to.String(), "_topo/") || strings.HasPrefix(to.String(), "_edge/")
 }
+
+// GetLines is the operation that takes a tap's lines. It needs the Change permission, although it only looks.
+const GetLines = "GET-LINES"
 
 // Looks reports whether an operation, given in upper case, is allowed for a read-only requester.
 func Looks(operation string) bool {

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
 )
 
 // Configuration is the local address at which routers exchange the network's shared file (CFG 2.8).
@@ -29,4 +30,23 @@ func IsConfigurationOfOne(to string) bool {
 	}
 	id := words[len(words)-2]
 	return (to == InteriorConfiguration(id) && id != "all") || to == EdgeConfiguration(id)
+}
+
+// MaxConfigurationRequest is the size limit of a request for the shared file, in bytes. It includes the
+// annotations of the routers on the path.
+const MaxConfigurationRequest = 16 << 10
+
+// ReadConfigurationRequest returns the reply address of a message for [Configuration]. isRequest is false
+// for a source's reply, which is a message with a serial.
+func ReadConfigurationRequest(message []byte) (replyTo string, isRequest bool) {
+	if len(message) > MaxConfigurationRequest {
+		return "", false
+	}
+	m, err := amqp.DecodeMessage(message)
+	if err != nil || m.Properties == nil {
+		return "", false
+	}
+	body, _ := m.Body.(amqp.Map)
+	_, hasSerial := body.Get("serial")
+	return m.Properties.ReplyTo.V, !hasSerial
 }

@@ -101,6 +101,9 @@ func (c *Console) permissions(ctx context.Context, l *exclusiveConn) (access.Per
 	if _, err := l.agent(ctx, localAgent(may)); err != nil {
 		return may, errors.New("cannot access the router's management agent: " + cmp.Or(conditionText(err), err.Error()))
 	}
+	if may.Scope == access.None { // such a client reaches the agent only for its own link routes
+		return may, errors.New("cannot access the router's management agent: your group has no managementScope")
+	}
 	return may, nil
 }
 

@@ -83,7 +83,7 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 		p.denied, p.routable = nil, false
 	}
 	if p.denied == nil {
-		p.denied = cmp.Or(who.CheckReserved(h, a, p.name), who.checkOwnership(h, a, p.name))
+		p.denied = cmp.Or(who.CheckReserved(h, a, p.name), who.checkOwnership(h, a, p.name), who.checkOverhearing(h.Home(), a, p.name))
 	}
 	if p.denied != nil || tally == tallyNone {
 		return p, tallyNone
@@ -151,6 +151,11 @@ func (who Principal) CheckAttach(a *amqp.Attach, links int) Permit {
 		}
 		p.denied = cmp.Or(who.checkLinkLimit(a, links), who.checkClientID(a, false), unlisted)
 		p.deniedIfRouted = cmp.Or(who.checkClientID(a, true), who.checkRoutedWildcard(a, name), who.checkRoutedCoordinator(a))
+	}
+	if !access.NamesRouterAgent(name.String()) {
+		p.deniedIfRouted = cmp.Or(p.deniedIfRouted, who.checkRoutedAgent(a, name))
+	} else if who.checkRoutedAgent(a, name) != nil {
+		p.routable = false
 	}
 	reserved := slices.ContainsFunc([]string{t.Address, name.String(), p.name.String()}, isDirectoryAddress)
 	if p.denied == nil && reserved && (!isBrokerLink || (!who.Role.ofRouters() && who.Role != Broker) || t.Dynamic) {
@@ -264,7 +269,7 @@ func (who Principal) CheckReserved(h Host, a *amqp.Attach, name address.Name) *D
 		return nil
 	}
 	d := &Denial{ErrUnauthorized, setting, "sender link '" + written + "'", ".  Management not permitted: " + setting}
-	if who.Rights.Permissions(who.Tenant).Scope == access.Tenant {
+	if who.Rights.allowed(who.Tenant).Scope == access.Tenant {
 		d.Err = errTenantAgent
 	}
 	return d

@@ -117,8 +117,8 @@ func TestEachPeerAtEachKindOfAddress(t *testing.T) {
 	all, mark := policyList("*"), OwnerMark([]byte("123456789"))
 	peers := []Principal{
 		{Mark: mark},
-		{Mark: mark, Rights: &Rights{Sources: all, Targets: all}},
-		{Mark: mark, Rights: &Rights{Sources: all, Targets: all, ReadOnly: true}},
+		{Mark: mark, Rights: &Rights{Sources: all, Targets: all, NamesManagement: true}},
+		{Mark: mark, Rights: &Rights{Sources: all, Targets: all, NamesManagement: true, ReadOnly: true}},
 		{Mark: mark, Rights: &Rights{Sources: policyList("q")}},
 		restrictedEdge(&Rights{Sources: policyList("q"), Targets: policyList("q")}),
 		{Role: InterRouter},
@@ -128,7 +128,8 @@ func TestEachPeerAtEachKindOfAddress(t *testing.T) {
 		"other":                 "sr sr sr -- -- sr",
 		"hello":                 "sr s- s- -- -- sr",
 		"theirs":                "sr s- s- -- -- sr",
-		"$management":           "sr sr sr -- -- sr",
+		"$management":           "sr sr sr -- s- sr",
+		"_edge/E/x":             "s- sr s- -- -- sr",
 		"_topo/0/B/$management": "sr sr -r -- -- sr",
 		queuelink.Address{Host: "H:b", Queue: "q"}.String():               "-- -- -- -- sr sr",
 		queuelink.Address{Host: "H:b", Queue: "other"}.String():           "-- -- -- -- -- sr",

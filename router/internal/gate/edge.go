@@ -29,7 +29,7 @@ const CapDownlink amqp.Symbol = "qd.router-edge-downlink"
 const DynamicSourcePrefix = "temp."
 
 // IsEdgeLink reports whether an attach is one of those that the edge protocol requires of the edge
-// router id. The link to $management is not among them, because it grants management rights.
+// router id. The link to $management is for its link routes: the agent decides on each request.
 func IsEdgeLink(a *amqp.Attach, id string) bool {
 	t, written, receives := TerminusOf(a), RequestedAddress(a), a.Role == amqp.RoleReceiver
 	switch {
@@ -46,15 +46,32 @@ func IsEdgeLink(a *amqp.Attach, id string) bool {
 	case receives:
 		return written == EdgeTracking
 	}
-	return written == EdgeLookup || written == EdgeHeartbeat
+	return written == EdgeLookup || written == EdgeHeartbeat || written == access.Agent
 }
 
-// needsLink reports whether the peer's role admits an attach that its policy does not list. If a
-// group's sources allow [EdgeTracking], the role does not admit the downlink, so the group may use
-// only the ids among its sources.
+// needsLink reports whether the peer's role admits an attach that its policy does not list.
 func (who Principal) needsLink(a *amqp.Attach) bool {
 	isDownlink := slices.Contains(TerminusOf(a).Capabilities, CapDownlink)
-	return who.Role == Edge && IsEdgeLink(a, who.Container) && !(isDownlink && who.Rights.Sources.Has(EdgeTracking, who.User))
+	return who.Role == Edge && IsEdgeLink(a, who.Container) && (!isDownlink || who.impliesID())
+}
+
+// impliesID reports whether the role gives an edge router the id in its open. One that has logged in
+// gets its user name. One without a login gets any id, unless its sources allow [EdgeTracking], as a
+// policy for Qpid Dispatch does, which lists the ids too.
+func (who Principal) impliesID() bool {
+	if who.HasLoggedIn {
+		return who.Container == who.User
+	}
+	return !who.Rights.Sources.Has(EdgeTracking, who.User)
+}
+
+// CheckID returns an error if an edge router that has logged in may not use the id in its open (EDGE 5.2a).
+func (who Principal) CheckID() *amqp.Error {
+	if who.Role != Edge || !who.HasLoggedIn || !who.hasImpliedID(who.Container) || who.impliesID() {
+		return nil
+	}
+	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
+		"the user %s may not use the router id %s: give the edge router its user name as its id, or add the id to the sources of its group", who.User, who.Container)}
 }
 
 // ClaimID decides whether an edge router may receive the messages for a router id (EDGE 5.2a).
@@ -88,10 +105,10 @@ func (who Principal) hasImpliedID(id string) bool {
 	return who.Rights != nil && !who.mayUse(who.Rights.Sources, id, address.NameOf(id))
 }
 
-// hasAssignedID reports whether an edge router is unrestricted, or its sources list an id without a
-// wildcard.
+// hasAssignedID reports whether an edge router is unrestricted, has logged in under an id, or has sources
+// that list it without a wildcard.
 func (who Principal) hasAssignedID(id string) bool {
-	return who.Trust.sponsor == "" || who.Rights.Sources.HasLiteral(id, who.User)
+	return who.Trust.sponsor == "" || (who.HasLoggedIn && id == who.User) || who.Rights.Sources.HasLiteral(id, who.User)
 }
 
 // ErrIDTaken returns the error for an edge router that must leave its id to another router.
@@ -107,14 +124,14 @@ const maxRequesters = 256
 // router may send to them, whatever its targets. The zero value has none.
 type Requesters struct{ names []address.Name } // oldest first
 
-// Add notes the reply address of a request. It ignores all but a router's dynamic sources, so that a
-// request cannot open a queue, an application's address or an agent to the edge router.
+// Add notes the reply address of a request. It ignores all but a router's dynamic sources and its address for
+// the replies to forwarded requests, so that a request cannot open a queue, an application's address or an agent to the edge router.
 func (r *Requesters) Add(replyTo string) {
 	if address.CheckSize(replyTo) != nil {
 		return
 	}
 	name := address.NameOf(replyTo)
-	if !isDynamicSource(name) {
+	if !isDynamicSource(name) && !access.NamesReplies(name) {
 		return
 	}
 	if i := slices.Index(r.names, name); i >= 0 {

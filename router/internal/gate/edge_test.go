@@ -41,7 +41,7 @@ func TestLinksThatTheRoleImplies(t *testing.T) {
 		{"lookups", site, sender(EdgeLookup), true},
 		{"their replies", site, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true}}, true},
 		{"heartbeats", site, sender(EdgeHeartbeat), true},
-		{"management", site, sender("$management"), false},
+		{"management, for its link routes", site, sender("$management"), true},
 		{"another router's downlink", site, receiver("F", CapDownlink), false},
 		{"its id as an address", site, receiver("E"), false},
 		{"a queue as its id", namedLikeAQueue, receiver(payroll, CapDownlink), false},

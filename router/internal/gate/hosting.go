@@ -29,7 +29,7 @@ func TrustOf(who Principal) Trust {
 	if r == nil {
 		return Trust{}
 	}
-	name, may := who.User+" in "+r.Group, r.Permissions(who.Tenant)
+	name, may := who.User+" in "+r.Group, r.allowed(who.Tenant)
 	switch {
 	case !may.Change || may.Scope != access.Network || !hasAllAfter(r.Sources, "", who.User):
 		return Trust{confinement: name, sponsor: name}
@@ -142,9 +142,12 @@ func (who Principal) MayHaveLinks(host queuelink.Host, name string) bool {
 	return name == "" || name == queuelink.AnyTopic || creator == host || who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: name})
 }
 
-// MayServeRoute reports whether the link route of a restricted edge router may take a client's
-// link.
+// MayServeRoute reports whether the peer's link route may take a client's link. A restricted edge
+// router takes only links to the addresses that it may host. Only a manager takes those to a router's agent.
 func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
+	if who.IsIncoming && access.NamesRouterAgent(name.String()) && !who.Permissions().Change {
+		return false
+	}
 	if !who.Trust.IsConfined() {
 		return true
 	}
@@ -158,9 +161,12 @@ func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
 	return list.Has(name.String(), who.User) || list.Has(strings.TrimPrefix(name.String(), string(who.Tenant)), who.User)
 }
 
-// MayRoute reports whether the peer may declare the link route key. It is false only for a
-// restricted edge router whose policy allows no link that the route matches.
+// MayRoute reports whether the peer may declare the link route key. A restricted edge router may
+// if its policy allows some link that the route matches.
 func (who Principal) MayRoute(key address.Key) bool {
+	if who.Role == Client {
+		return who.mayRouteAsClient(key)
+	}
 	if !who.Trust.IsConfined() {
 		return true
 	}

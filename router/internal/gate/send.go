@@ -32,9 +32,6 @@ func (who Principal) CheckTarget(written string) (address.Name, *amqp.Error) {
 // keeps the peer from the management agents that it may not use.
 func (who Principal) CheckSend(home *address.Home, written string) (address.Name, *amqp.Error) {
 	name, err := who.CheckTarget(written)
-	if err == errTarget && who.Role == Edge && access.NamesReplies(name) { // whatever its targets, an edge router can answer
-		err = nil
-	}
 	if err == nil && who.agentRefusal(home, name) != "" {
 		err = errTarget
 	}
@@ -62,32 +59,6 @@ func (who Principal) MayUseBrokerAddress(written string) bool {
 	return who.Tenant == "" && err == nil
 }
 
-// agentRefusal returns the setting that keeps the peer from sending to an address that names a
-// management agent, or "". A request to another router's agent carries only the permissions that
-// its user lacks, which Qpid Dispatch ignores. So only a peer that may change the whole network
-// can reach another router's agent.
-func (who Principal) agentRefusal(home *address.Home, to address.Name) (setting string) {
-	if !access.NamesAgent(to.String()) {
-		return ""
-	}
-	may := who.Rights.Permissions(who.Tenant)
-	key, _ := home.KeyOf(to, '0')
-	local := key == address.NewKey(address.Local, access.Agent) || key == address.NewKey(address.Local, access.InternalAgent) ||
-		key == address.MobileKey('0', access.Agent)
-	switch {
-	case may.Scope == access.None, !local && may.Scope != access.Network:
-		return "managementScope " + may.Scope.String()
-	case !local && !may.Change:
-		return "allowManagementChanges"
-	}
-	return ""
-}
-
 // errSharedFile refuses a link or a client's message for the address at which routers exchange the shared
 // file (CFG B44). Routers send there on anonymous links, where each message is checked.
 var errSharedFile = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "the address is reserved for the routers' shared configuration"}
-
-var errTenantAgent = &amqp.Error{
-	Condition:   amqp.ErrCondUnauthorizedAccess,
-	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
-}

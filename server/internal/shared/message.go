@@ -12,11 +12,8 @@ import (
 	"qdrouter/internal/access"
 )
 
-// Size limits of the messages, which include the annotations of the routers on the path.
-const (
-	maxRequestSize = 16 << 10
-	maxReplySize   = config.MaxSharedSize + 64<<10
-)
+// maxReplySize includes the annotations of the routers on the path.
+const maxReplySize = config.MaxSharedSize + 64<<10
 
 // A Request asks a source for its version.
 type Request struct {
@@ -63,7 +60,7 @@ const maxFieldSize = 600
 // DecodeRequest returns nil unless message is a request whose reply goes to a router. A client
 // therefore cannot get the text through a router of Qpid Dispatch, which would pass its request on.
 func DecodeRequest(message []byte) *Request {
-	replyTo, body := decode(message, maxRequestSize)
+	replyTo, body := decode(message, access.MaxConfigurationRequest)
 	q := &Request{ReplyTo: replyTo, ID: field[string](body, "id"), WantsText: field[bool](body, "wantsText")}
 	if q.ID == "" || len(q.ID)+len(q.ReplyTo) > maxFieldSize || !access.IsConfigurationOfOne(q.ReplyTo) {
 		return nil
@@ -71,16 +68,17 @@ func DecodeRequest(message []byte) *Request {
 	return q
 }
 
-// DecodeReply returns nil unless message is a reply to a request with this id.
+// DecodeReply returns nil unless message is a reply to a request with this id. A reply has no reply
+// address, whereas an interior router passes on no message of a restricted edge router without one.
 func DecodeReply(message []byte, id string) *Reply {
 	if !bytes.Contains(message, []byte(id)) { // other messages are not worth decoding
 		return nil
 	}
-	_, body := decode(message, maxReplySize)
+	replyTo, body := decode(message, maxReplySize)
 	r := &Reply{ID: field[string](body, "id"), Source: field[string](body, "source"),
 		Version:      Version{field[int64](body, "serial"), field[string](body, "digest")},
 		Announcement: field[bool](body, "announcement"), Name: field[string](body, "name"), Packed: field[[]byte](body, "text")}
-	if r.ID != id || r.Serial < 1 {
+	if r.ID != id || r.Serial < 1 || replyTo != "" {
 		return nil
 	}
 	return r

@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"encoding/binary"
@@ -31,8 +31,8 @@ type diagReply struct {
 	_, _, _, UID, Inode uint32
 }
 
-// socketOwner returns the account that owns the established TCP socket with these addresses.
-func socketOwner(from, to *net.TCPAddr) (uid int, found bool) {
+// Owner returns the account that owns the established TCP socket with these addresses.
+func Owner(from, to *net.TCPAddr) (uid int, found bool) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
 	if err != nil {
 		return 0, false

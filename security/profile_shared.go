@@ -1,0 +1,19 @@
+package security
+
+import (
+	"crypto/x509"
+	"slices"
+)
+
+// SharesCA reports whether two profiles trust a common CA.
+func (p *Profile) SharesCA(other *Profile) bool {
+	theirs := other.trustedCAs()
+	return slices.ContainsFunc(p.trustedCAs(), func(ca *x509.Certificate) bool { return slices.ContainsFunc(theirs, ca.Equal) })
+}
+
+func (p *Profile) trustedCAs() []*x509.Certificate {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_ = p.refresh(true) // a profile that fails admits no peer
+	return p.cas.value
+}
