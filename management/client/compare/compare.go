@@ -41,7 +41,7 @@ const (
 )
 
 var remedies = map[Kind]string{
-	AddressDiffers:  "give every router the same address sections; an address in use changes once all its clients have left",
+	AddressDiffers:  "give every router the same address sections; a changed waypoint applies to the links that attach afterwards",
 	AutoLinkMissing: "restore the router that has that autoLink, if any, or else add it",
 	RouteBypassed:   "add that linkRoute, and let the client attach again",
 	SharedName:      "give each site's queues and topics their own names",

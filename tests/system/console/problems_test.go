@@ -87,7 +87,7 @@ func TestConsoleShowsRoutersThatDisagree(t *testing.T) {
 	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{
 		"A": consoleListener + "address { prefix: news; distribution: balanced }\n", "B": "address { prefix: news; distribution: multicast }\n"}})
 	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.Nodes["A"].Proc.Port(t, "web")))
-	c.waitIn(".problems li", "Routers disagree about news", "multicast at router B but balanced at router A", "warning")
+	c.waitIn(".problems li", "Routers disagree about news", "balanced at router A but multicast at router B", "warning")
 
 	for _, id := range []string{"A", "B"} {
 		go acceptAll(t, attachReceiver(n, id, "reader", "news", 100))

@@ -52,7 +52,7 @@ func TestConsoleSubscriptionsAndDeadLetters(t *testing.T) {
 	c.waitText("The message was accepted")
 	c.click("Messages")
 	c.waitIn(".message", "a bargain")
-	if err := session.Close(ctx); err != nil {
+	if err := session.Close(t.Context()); err != nil { // ctx may have expired while the browser worked
 		t.Fatal(err)
 	}
 	c.open("subscriptions")

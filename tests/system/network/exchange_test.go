@@ -131,27 +131,24 @@ binding {
 	n.WaitAddress("A", "one", 0, 1)
 	n.WaitAddress("A", "many.x", 1, 1)
 	p := n.Producer(t, "B", "news")
-	send := func(subject, want string) {
+	// The sender gets its outcome once the consumers have accepted their copies.
+	send := func(subject, want string, consumers ...*testnet.Consumer) {
 		t.Helper()
 		m := goamqp.NewMessage([]byte(subject))
 		m.Properties = &goamqp.MessageProperties{Subject: &subject}
-		if got := p.Outcome(p.Send(m)); got != want {
-			t.Errorf("%s: %s, want %s", subject, got, want)
-		}
-	}
-	got := func(subject string, consumers ...*testnet.Consumer) {
-		t.Helper()
+		receipt := p.Send(m)
 		for _, c := range consumers {
-			if m := c.Next(); string(m.GetData()) != subject {
+			if m := c.Take(); string(m.GetData()) != subject {
 				t.Errorf("at %s: %q, want %q", c.At, m.GetData(), subject)
 			}
 		}
+		if got := p.Outcome(receipt); got != want {
+			t.Errorf("%s: %s, want %s", subject, got, want)
+		}
 	}
-	send("a.b", "accepted")
+	send("a.b", "accepted", one, here, there)
 	send("nothing", "released")
-	send("a", "accepted")
-	got("a.b", one, here, there)
-	got("a", here, there)
+	send("a", "accepted", here, there)
 	want := func(entityType, name string, counts map[string]int64) {
 		t.Helper()
 		row := rowOf(n, "A", entityType, name)
@@ -167,11 +164,9 @@ binding {
 	want("router.config.binding", "binding/2", map[string]int64{"matchedCount": 2})
 
 	rest := n.Consumer(t, "A", "rest")
-	send("nothing", "accepted")
-	got("nothing", rest)
+	send("nothing", "accepted", rest)
 	direct := n.Consumer(t, "A", "news") // at B, this consumer would be the closer one
 	n.WaitAddress("A", "news", 1, 0)
-	send("a.c", "accepted")
-	got("a.c", one, here, there, direct)
+	send("a.c", "accepted", one, here, there, direct)
 	want("router.config.exchange", "ex", map[string]int64{"receivedCount": 5, "forwardedCount": 4, "droppedCount": 1, "divertedCount": 1})
 }
