@@ -16,10 +16,13 @@ import (
 )
 
 // configureMemberTLS sets o.Dial for the connections between the members of a cluster. If profile names an sslProfile, it also sets
-// o.Authorize and wraps o.Listener in TLS.
+// o.Authorize and wraps o.Listener in TLS. Otherwise the members are on loopback, and must have this router's account.
 func (s *Server) configureMemberTLS(profile string, o *cluster.Options) {
 	o.Dial = s.network().Dial
 	if profile == "" {
+		if s.opts.Network == nil {
+			o.Listener = &ownAccountListener{Listener: o.Listener, logf: s.logf}
+		}
 		return
 	}
 	t := memberTLS{profile: s.profiles.resolver(profile), network: s.network(), peers: &s.certified}

@@ -51,7 +51,10 @@ func moveDuringFailovers(t *testing.T, messages, kills int, transit bool) {
 	rig.Eventually(t, patience, func() bool {
 		left = depth(source)
 		return left == 0
-	}, func() string { return fmt.Sprintf("%s still has %d messages", source, left) })
+	}, func() string {
+		jms.Must(t, "mover-advance", messages, math.MaxInt32) // reports an exception of the mover
+		return fmt.Sprintf("%s still has %d messages:\n%s", source, left, access.Qdstat(t, "--why", source))
+	})
 	t.Log("commits:", jms.Must(t, "mover-stop"))
 
 	// If the queue has as many messages as were sent, and each of them is present, none is duplicated.
