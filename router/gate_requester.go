@@ -56,7 +56,7 @@ func (r *Router) PermissionsOf(connection uint64) access.Permissions {
 
 // checkLooks refuses a request for another router's agent unless it only looks, because an agent of
 // Qpid Dispatch would carry out any request. It reports false if more of the message must arrive first.
-func (m *message) checkLooks(complete bool) bool {
+func (c *Conn) checkLooks(m *message, complete bool) bool {
 	s, err := amqp.WalkMessage(m.payload, amqp.DepthApplicationProperties, complete)
 	if err == amqp.ErrNeedMore {
 		return false
@@ -65,6 +65,7 @@ func (m *message) checkLooks(complete bool) bool {
 		m.refusal = rejectInvalidMessage
 	} else if refusal := gate.CheckLooks(s.ApplicationProperties.Value(m.payload)); refusal != nil {
 		m.refusal = amqp.AppendRejected(nil, refusal)
+		c.r.logf("AGENT", Info, "Refused a request to another router for user '%s' at %s [C%d]: %s", c.opts.User, c.opts.Host, c.opts.ID, refusal.Description)
 	}
 	return true
 }
