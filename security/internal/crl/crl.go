@@ -15,7 +15,9 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -71,18 +73,20 @@ func (s Set) Update(file []byte, cas []*x509.Certificate) (Set, error) {
 
 func (s Set) inForce() []*list { return slices.Concat(s.current, s.kept) }
 
+var cutHeader = regexp.MustCompile(`(?m)^-`)
+
 // split returns the DER encodings of the lists in a file.
 func split(file []byte) (all [][]byte, err error) {
 	if begins := bytes.Count(file, []byte("-----BEGIN")); begins > 0 {
-		block, rest := pem.Decode(file)
+		block, rest := pem.Decode(bytes.ReplaceAll(file, []byte("\uFEFF"), nil)) // each joined file may have a byte order mark
 		for ; block != nil; block, rest = pem.Decode(rest) {
 			if block.Type != "X509 CRL" {
 				return nil, fmt.Errorf("it has a PEM block of type %.40q, instead of X509 CRL", block.Type)
 			}
 			all = append(all, block.Bytes)
 		}
-		// pem.Decode skips a damaged block.
-		if len(all) != begins || len(all) != bytes.Count(file, []byte("-----END")) || len(bytes.TrimSpace(rest)) > 0 {
+		// pem.Decode skips a damaged block. Text may follow the last block, but not the start of another.
+		if len(all) != begins || len(all) != bytes.Count(file, []byte("-----END")) || cutHeader.Match(rest) {
 			return nil, errors.New("a PEM block is damaged or incomplete")
 		}
 		return all, nil
@@ -106,7 +110,7 @@ func parse(der []byte, cas []*x509.Certificate) (*list, error) {
 		return nil, fmt.Errorf("it is not a revocation list of version 2 (%w): set crlnumber in the OpenSSL configuration", err)
 	}
 	i := slices.IndexFunc(cas, func(ca *x509.Certificate) bool {
-		return bytes.Equal(ca.RawSubject, parsed.RawIssuer) && ca.CheckSignature(parsed.SignatureAlgorithm, parsed.RawTBSRevocationList, parsed.Signature) == nil
+		return isSameName(ca.Subject, parsed.Issuer) && ca.CheckSignature(parsed.SignatureAlgorithm, parsed.RawTBSRevocationList, parsed.Signature) == nil
 	})
 	if i < 0 {
 		return nil, fmt.Errorf("no certificate in caCertFile has signed it: it is damaged, or caCertFile lacks %.200s", parsed.Issuer)
@@ -121,6 +125,9 @@ func parse(der []byte, cas []*x509.Certificate) (*list, error) {
 	}
 	return l, nil
 }
+
+// isSameName compares decoded names, because tools choose different string types for one name (RFC 5280 §7.1).
+func isSameName(a, b pkix.Name) bool { return strings.EqualFold(a.String(), b.String()) }
 
 func extension(all []pkix.Extension, id asn1.ObjectIdentifier) []byte {
 	for _, e := range all {
@@ -158,17 +165,31 @@ func (l *list) version() string {
 // Revoked returns a revoked certificate among those that a peer has presented and the CAs above
 // them, or nil.
 func (s Set) Revoked(presented []*x509.Certificate) *x509.Certificate {
+	// Names suffice to clear nearly every peer, without the cost of checking signatures.
+	if s.firstRevoked(presented, func(_, _ *x509.Certificate) bool { return true }) == nil {
+		return nil
+	}
+	return s.firstRevoked(presented, func(ca, c *x509.Certificate) bool {
+		return ca.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
+	})
+}
+
+// firstRevoked walks up from the presented certificates. hasSigned tells CAs with the same name apart.
+//
+// The list of a CA in caCertFile applies by name, because a CA's new key may revoke the certificates
+// of its former key. The list of a removed CA does not, because its successor may reuse serial numbers.
+func (s Set) firstRevoked(presented []*x509.Certificate, hasSigned func(ca, c *x509.Certificate) bool) *x509.Certificate {
 	chain, lists := slices.Clone(presented), s.inForce()
 	for i := 0; i < len(chain); i++ {
 		c := chain[i]
 		serial := c.SerialNumber.Text(16)
 		for _, l := range lists {
-			if _, listed := l.serials[serial]; listed && bytes.Equal(l.ca.RawSubject, c.RawIssuer) {
+			if _, listed := l.serials[serial]; listed && bytes.Equal(l.ca.RawSubject, c.RawIssuer) && (s.hasCA(l.ca) || hasSigned(l.ca, c)) {
 				return c
 			}
 		}
 		for _, ca := range s.cas { // a peer need not present an intermediate CA that is in caCertFile
-			if bytes.Equal(ca.RawSubject, c.RawIssuer) && !slices.Contains(chain, ca) {
+			if bytes.Equal(ca.RawSubject, c.RawIssuer) && !slices.Contains(chain, ca) && hasSigned(ca, c) {
 				chain = append(chain, ca)
 			}
 		}
@@ -176,11 +197,15 @@ func (s Set) Revoked(presented []*x509.Certificate) *x509.Certificate {
 	return nil
 }
 
+func (s Set) hasCA(ca *x509.Certificate) bool {
+	return slices.ContainsFunc(s.cas, func(c *x509.Certificate) bool { return isSameCA(c, ca) })
+}
+
 // Outdated describes the lists that an operator must replace. It omits those of former CAs.
 func (s Set) Outdated(now time.Time) (reasons []string) {
 	for _, l := range s.inForce() {
 		switch {
-		case !slices.ContainsFunc(s.cas, func(ca *x509.Certificate) bool { return isSameCA(ca, l.ca) }):
+		case !s.hasCA(l.ca):
 		case slices.Contains(s.kept, l):
 			reason := fmt.Sprintf("the file lacks the latest list of %.200s (%s), which stays in force until the router restarts", l.ca.Subject, l.version())
 			if i := slices.IndexFunc(s.current, l.sharesScope); i >= 0 {

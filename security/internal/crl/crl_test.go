@@ -29,6 +29,9 @@ func TestUpdate(t *testing.T) {
 	both := slices.Concat(ours, theirs)
 	flipped := toDER(ours)
 	flipped[bytes.Index(flipped, peers["a"].Cert.SerialNumber.Bytes())+3] ^= 1
+	renamed := *ca.Cert
+	renamed.RawSubject = bytes.Replace(ca.Cert.RawSubject, []byte("\x13\x02CA"), []byte("\x0c\x02CA"), 1) // PrintableString to UTF8String
+	retyped := testca.Pair{Cert: &renamed, Key: ca.Key}
 	for _, tt := range []struct {
 		name           string
 		file           []byte
@@ -37,6 +40,9 @@ func TestUpdate(t *testing.T) {
 		{"the same lists", both, "ac", ""},
 		{"as DER", slices.Concat(toDER(ours), toDER(theirs)), "ac", ""},
 		{"after a description", slices.Concat([]byte("Certificate Revocation List (CRL):\n"), both), "ac", ""},
+		{"with byte order marks", slices.Concat([]byte("\uFEFF"), ours, []byte("\uFEFF"), theirs), "ac", ""},
+		{"before a comment", slices.Concat(both, []byte("# renewed weekly\n")), "ac", ""},
+		{"with another string type in the name", slices.Concat(retyped.Revoke(t, 6, due, peers["b"]), theirs), "bc", ""},
 		{"a newer list", slices.Concat(ca.Revoke(t, 6, due, peers["b"]), theirs), "bc", ""},
 		{"a newer list beside the former", slices.Concat(ca.Revoke(t, 6, due, peers["b"]), both), "bc", ""},
 		{"an older list", slices.Concat(ca.Revoke(t, 4, due), theirs), "ac", "lacks the latest list of CN=CA"},
@@ -101,6 +107,44 @@ func TestRevokedCARevokesItsPeers(t *testing.T) {
 		if got := s.Revoked(tt.presented); err != nil || got != middle.Cert {
 			t.Errorf("%s: error %v, revoked %t, want the intermediate CA", name, err, got != nil)
 		}
+	}
+}
+
+// SEC 2.9: the CAs above a certificate are those whose keys have signed it.
+func TestRevokedCASparesItsSuccessor(t *testing.T) {
+	root := testca.New(t, "Root")
+	template := x509.Certificate{Subject: pkix.Name{CommonName: "Middle"}, IsCA: true, BasicConstraintsValid: true}
+	former, successor := root.Issue(t, template), root.Issue(t, template)
+	s, err := Set{}.Update(root.Revoke(t, 1, time.Now(), former), []*x509.Certificate{root.Cert, former.Cert, successor.Cert})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, tt := range map[string]struct {
+		presented []*x509.Certificate
+		want      *x509.Certificate
+	}{
+		"the former CA's peer":                 {[]*x509.Certificate{former.For(t, "p").Cert}, former.Cert},
+		"the former CA's peer with a false CA": {[]*x509.Certificate{former.For(t, "p").Cert, successor.Cert}, former.Cert},
+		"the successor's peer":                 {[]*x509.Certificate{successor.For(t, "p").Cert}, nil},
+		"the successor's peer with its own CA": {[]*x509.Certificate{successor.For(t, "p").Cert, successor.Cert}, nil},
+	} {
+		if got := s.Revoked(tt.presented); got != tt.want {
+			t.Errorf("%s: revoked %t, want %t", name, got != nil, tt.want != nil)
+		}
+	}
+}
+
+// SEC 2.9: the list of a removed CA applies only to the certificates that its key has signed.
+func TestListOfRemovedCA(t *testing.T) {
+	removed, namesake := testca.New(t, "CA"), testca.New(t, "CA")
+	old, renewed := removed.For(t, "old"), namesake.For(t, "new")
+	s, _ := Set{}.Update(removed.Revoke(t, 1, time.Now(), old, renewed), []*x509.Certificate{removed.Cert, namesake.Cert})
+	if s.Revoked([]*x509.Certificate{renewed.Cert}) == nil {
+		t.Error("a CA in caCertFile cannot revoke a certificate of its other key")
+	}
+	s, err := s.Update(namesake.Revoke(t, 1, time.Now()), []*x509.Certificate{namesake.Cert})
+	if err != nil || s.Revoked([]*x509.Certificate{old.Cert}) == nil || s.Revoked([]*x509.Certificate{renewed.Cert}) != nil {
+		t.Errorf("error %v, or not only the removed CA's certificate is revoked", err)
 	}
 }
 
