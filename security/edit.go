@@ -146,7 +146,7 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 	if err != nil {
 		return err
 	}
-	return diskio.Replace(path, []byte(before+line+after), diskio.ReplaceOptions{Like: info})
+	return diskio.Replace(path, []byte(before+line+after), diskio.ReplaceOptions{Like: info, Durable: true})
 }
 
 // openLocked opens a users file and locks it exclusively. With create, a missing file is created with mode 0600.

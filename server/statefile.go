@@ -215,7 +215,7 @@ func writeState(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return diskio.Replace(path, content, diskio.ReplaceOptions{})
+	return diskio.Replace(path, content, diskio.ReplaceOptions{Durable: true})
 }
 
 // StateFile returns the path of the router's state file, or "" if it keeps none, and why that file is not up to date, or "".
