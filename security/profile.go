@@ -172,10 +172,10 @@ var protocolVersions = map[string]uint16{
 	"TLSv1": tls.VersionTLS10, "TLSv1.1": tls.VersionTLS11, "TLSv1.2": tls.VersionTLS12, "TLSv1.3": tls.VersionTLS13,
 }
 
-// parseProtocols returns the sorted TLS versions in text, which may have gaps (SEC 1.1, 1.2). An empty text allows all versions.
+// parseProtocols returns the sorted TLS versions in text, which may have gaps (SEC 1.1, 1.2). An empty text allows TLS 1.2 and 1.3.
 func parseProtocols(text string) (versions []uint16, err error) {
 	if text == "" {
-		return []uint16{tls.VersionTLS10, tls.VersionTLS11, tls.VersionTLS12, tls.VersionTLS13}, nil
+		return []uint16{tls.VersionTLS12, tls.VersionTLS13}, nil
 	}
 	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" ,;\t", r) }) {
 		v, ok := protocolVersions[word]
@@ -214,11 +214,8 @@ func (p *Profile) Server(askCertificate bool) (*tls.Config, error) {
 	if p.serverConfigs[which] == nil {
 		config := p.baseConfig(p.versions)
 		if askCertificate {
-			config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
+			config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, p.authorities()
 			config.VerifyConnection = p.refuseRevoked
-			for _, c := range p.cas.value {
-				config.ClientCAs.AddCert(c)
-			}
 		}
 		if len(p.versions) <= int(p.versions[len(p.versions)-1]-p.versions[0]) {
 			config.GetConfigForClient = versionSelector(config, p.versions)
@@ -230,6 +227,15 @@ func (p *Profile) Server(askCertificate bool) (*tls.Config, error) {
 
 // hasAuthorities reports whether the profile has a caCertFile.
 func (p *Profile) hasAuthorities() bool { return p.cas.build != nil }
+
+// authorities returns the CAs of caCertFile. The caller holds p.mu.
+func (p *Profile) authorities() *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, c := range p.cas.value {
+		pool.AddCert(c)
+	}
+	return pool
+}
 
 // refresh reloads the files that have changed, and returns an error if the profile is unusable. A server needs a certificate. The
 // caller holds p.mu.
@@ -285,12 +291,12 @@ func versionSelector(config *tls.Config, versions []uint16) func(*tls.ClientHell
 				return each[v], nil
 			}
 		}
-		return nil, errors.New("tls: client offers only versions that the profile does not allow")
+		return nil, errors.New("tls: client offered only unsupported versions")
 	}
 }
 
 // Client returns the configuration for the next connection to host. The server's chain is always verified, and its name only with
-// verifyHost (CFG S9, S10).
+// verifyHost. The system's CAs are trusted only without a caCertFile (CFG S9, S10).
 func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -303,12 +309,9 @@ func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	if p.lacksRevocations() {
 		return nil, p.revocationError()
 	}
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		roots = x509.NewCertPool()
-	}
-	for _, c := range p.cas.value {
-		roots.AddCert(c)
+	var roots *x509.CertPool // nil for the system's CAs
+	if p.hasAuthorities() {
+		roots = p.authorities()
 	}
 	run := len(p.versions) - 1 // find the highest range of versions without a gap
 	for run > 0 && p.versions[run-1] == p.versions[run]-1 {
@@ -319,6 +322,9 @@ func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	config.InsecureSkipVerify = true // replaced by VerifyConnection: Go cannot skip only the name check, and ignores the common name
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		err := certs.VerifyServer(s.PeerCertificates, roots)
+		if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
+			err = fmt.Errorf("%w; if you trust its CA, add that to the sslProfile's caCertFile", err)
+		}
 		if err == nil && verifyHost {
 			err = certs.VerifyHost(s.PeerCertificates[0], host)
 		}

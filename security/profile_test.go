@@ -5,9 +5,12 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -159,7 +162,8 @@ func TestProtocols(t *testing.T) {
 	certFile, keyFile := ca.For(t, "localhost").Write(t, dir, "p")
 	caFile, _ := ca.Write(t, dir, "ca")
 	for _, tt := range []struct{ protocols, ciphers, served, asked string }{
-		{"", "", all, all},
+		{"", "", "TLSv1.2 TLSv1.3", "TLSv1.2 TLSv1.3"},
+		{all, "", all, all},
 		{"TLSv1 TLSv1.2", "", "TLSv1 TLSv1.2", "TLSv1.2"},
 		{"TLSv1.3,TLSv1;TLSv1.1", "", "TLSv1 TLSv1.1 TLSv1.3", "TLSv1.3"},
 		{"TLSv1.2", "ECDH+AESGCM:!aNULL", "TLSv1.2", "TLSv1.2"},
@@ -226,6 +230,34 @@ func TestServersAreVerified(t *testing.T) {
 	_, err := NewProfile(ProfileSettings{CACertFile: filepath.Join(dir, "none")}).Client("localhost", false)
 	if err == nil || !strings.HasPrefix(err.Error(), "SSL CA configuration failed") { // SEC 1.8
 		t.Errorf("without the CA file: %v", err)
+	}
+}
+
+// CFG S9. A process reads the system's CAs only once, so the test runs again in one of its own.
+func TestSystemCAsAreTrustedOnlyWithoutCAFile(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux takes its CAs from SSL_CERT_FILE")
+	}
+	const marker = "QDROUTER_TEST_OWN_PROCESS"
+	if os.Getenv(marker) == "" {
+		t.Setenv(marker, "1")
+		if out, err := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$").CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, out)
+		}
+		return
+	}
+	public, dir := testca.New(t, "Public"), t.TempDir()
+	systemFile, _ := public.Write(t, dir, "system")
+	privateFile, _ := testca.New(t, "Private").Write(t, dir, "private")
+	t.Setenv("SSL_CERT_FILE", systemFile)
+	for caFile, want := range map[string]string{"": "<nil>", privateFile: "add that to the sslProfile's caCertFile"} {
+		client, err := NewProfile(ProfileSettings{CACertFile: caFile}).Client("localhost", true)
+		if err == nil {
+			err = client.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{public.For(t, "localhost").Cert}})
+		}
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("caCertFile %q: error %v, want %s", caFile, err, want)
+		}
 	}
 }
 

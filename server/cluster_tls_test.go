@@ -128,8 +128,8 @@ func TestTLSFailureBetweenMembersIsNamed(t *testing.T) {
 		ofB      *testca.Pair
 		atA, atB string
 	}{
-		{"wrong host", certificateFor(t, ca, "elsewhere"), `TLS failure: certificate is for "elsewhere", not "127.0.0.1"`, "does not accept the caller's certificate"},
-		{"foreign CA", certificateFor(t, foreign, "127.0.0.1"), "TLS failure: x509: certificate signed by unknown authority", "TLS failure: the peer rejected"},
+		{"wrong host", certificateFor(t, ca, "elsewhere"), `TLS failure: certificate verify failed: certificate is for "elsewhere", not "127.0.0.1"`, "does not accept the caller's certificate"},
+		{"foreign CA", certificateFor(t, foreign, "127.0.0.1"), "TLS failure: certificate verify failed: x509: certificate signed by unknown authority", "TLS failure: the peer rejected"},
 		{"no sslProfile", nil, "TLS failure: the peer does not use TLS", "the peer requires TLS"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

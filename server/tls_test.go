@@ -18,7 +18,6 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/problem"
 	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/logging"
 	"qdrouter/router"
@@ -332,24 +331,18 @@ func sendThrough(ctx context.Context, t *testing.T, from, to *goamqp.Session) {
 	}
 }
 
-// A peer with an obsolete version of TLS is listed, but fails no check: the profile allows it.
-func TestPeerWithOldTLSIsListed(t *testing.T) {
+// SEC 1.1: TLS 1.0 and 1.1 need an explicit protocols, which the log names.
+func TestOldTLSNeedsProtocols(t *testing.T) {
 	_, _, profile := tlsFiles(t)
-	for version, want := range map[uint16]bool{tls.VersionTLS10: true, tls.VersionTLS11: true, tls.VersionTLS12: false} {
-		r := start(t, profile+tlsListener("l"))
-		nc := r.dialTo("l")
-		open(t, tls.Client(nc, &tls.Config{InsecureSkipVerify: true, MinVersion: version, MaxVersion: version}))
-		isListed := func(p problem.Problem) bool {
-			return p.Kind == problem.OldTLS && p.Subject == "127.0.0.1" && p.Kind.Describe().Doctor.Apply(p.Severity) == problem.Info
+	usual := start(t, profile+tlsListener("l"))
+	asked := start(t, strings.Replace(profile, "}", "protocols: TLSv1 TLSv1.1 TLSv1.2\n}", 1)+tlsListener("l"))
+	for version, want := range map[uint16]bool{tls.VersionTLS10: false, tls.VersionTLS11: false, tls.VersionTLS12: true} {
+		accepts := func(r *testServer) bool {
+			return tls.Client(r.dialTo("l"), &tls.Config{InsecureSkipVerify: true, MinVersion: version, MaxVersion: version}).Handshake() == nil
 		}
-		eventually(t, fmt.Sprintf("a problem for %s to be %v", tls.VersionName(version), want), func() bool {
-			return slices.ContainsFunc(r.problems.Current(), isListed) == want
-		})
-		nc.Close()
-		eventually(t, "the peer to leave", func() bool { _, _, current := r.limiter.counts(); return current == 0 })
-		noted := func(p problem.Problem) bool { return isListed(p) && p.Count == 1 }
-		eventually(t, fmt.Sprintf("an incident for %s to be %v", tls.VersionName(version), want), func() bool {
-			return slices.ContainsFunc(r.problems.Current(), noted) == want
-		})
+		if byDefault, onRequest := accepts(usual), accepts(asked); byDefault != want || !onRequest {
+			t.Errorf("%s: accepted by default %t and on request %t, want %t and true", tls.VersionName(version), byDefault, onRequest, want)
+		}
 	}
+	usual.awaitLog("the sslProfile's protocols sets the allowed TLS versions")
 }
