@@ -29,7 +29,6 @@ func (r *Router) DetectProblems(raise problem.Raise) {
 			raise(c.saturation(t))
 		}
 		c.detectSessionLimit(raise)
-		c.detectOldTLS(raise)
 	}
 	if used, limit := r.budget.Used.Load(), r.budget.Limit.Load(); limit > 0 && used >= limit/4*3 {
 		raise(problem.MessageMemory.New(problem.Warning, "messageMemory", "Buffered messages at router %s use %d of %d bytes of messageMemory", r.opts.ID, used, limit))
@@ -69,16 +68,6 @@ func (t *exchangeTable) detectProblems(raise problem.Raise) {
 		p := problem.ExchangeUnmatched.New(problem.Info, x.cfg.Name, "Exchange %s (matchMethod %v) has dropped %d messages for %s, and none of its bindings has matched a subject",
 			x.cfg.Name, x.cfg.Method, dropped, x.cfg.Address)
 		p.Address = x.addr.key.Text()
-		raise(p)
-	}
-}
-
-// detectOldTLS lists the host of a peer that would be locked out if TLS 1.2 were required. It is
-// also called at the open, so that a peer that connects briefly is listed as an incident.
-func (c *Conn) detectOldTLS(raise problem.Raise) {
-	if version := c.opts.SSLProto; version == "TLSv1" || version == "TLSv1.1" {
-		p := problem.OldTLS.New(problem.Info, incident.HostOnly(c.opts.Host), "The peer %v uses %s, which is obsolete", c.problemPeer(), version)
-		p.Connection = c.opts.ID
 		raise(p)
 	}
 }

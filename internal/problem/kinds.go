@@ -41,7 +41,6 @@ const (
 	HandshakeLimit    Kind = "handshake-limit"
 	CredentialsFile   Kind = "credentials-file"
 	CertificateExpiry Kind = "certificate-expiry"
-	OldTLS            Kind = "old-tls"
 	TokenKeys         Kind = "token-keys"
 	ListenerDown      Kind = "listener-down"
 	StateFile         Kind = "state-file"
@@ -165,8 +164,6 @@ var Kinds = []Description{
 		Remedy: "correct the file; new connections use it immediately"},
 	{Kind: CertificateExpiry, Meaning: "A certificate or CA is not valid, or expires within 30 days", Doctor: Strict,
 		Remedy: "replace the file; new connections use it immediately"},
-	{Kind: OldTLS, Meaning: "A peer is connected with TLS 1.0 or 1.1, or has connected with it in the last 15 minutes", Report: "-c",
-		Remedy: "update the peer, then set protocols to TLSv1.2 TLSv1.3 in the sslProfile"},
 	{Kind: TokenKeys, Meaning: "A `tokenIssuer` cannot load its keys",
 		Remedy: "check the provider, and the settings of the tokenIssuer"},
 	{Kind: ListenerDown, Meaning: "A listener cannot listen, or refuses everybody", Report: "--failures",
