@@ -84,11 +84,6 @@ func checkTokenGroups(items []string) string {
 	return ""
 }
 
-// IsSelectedByName reports whether a token of any issuer selects the group if its groups claim has the group's name.
-func (g *VhostGroup) IsSelectedByName() bool {
-	return !g.Has("tokenGroups") && g.Name != "$default" && g.Name != "$connector"
-}
-
 // groupIssuers returns the tokenIssuer sections whose tokens select groups.
 func (c *Config) groupIssuers() []*Entity {
 	return slices.DeleteFunc(slices.Clone(c.Of("tokenIssuer")), func(e *Entity) bool { return e.Str("groupsClaim") == "" })

@@ -19,11 +19,10 @@ func listOf(attr string, items ...string) *address.List {
 	return address.NewList(items)
 }
 
-// userItemWarnings names the items in which one user's name can be taken for the start or end of another's (CFG P19, P20). claims says that
-// tokens select groups.
-func (g *VhostGroup) userItemWarnings(claims bool) (texts []string) {
+// userItemWarnings names the items in which one user's name can be taken for the start or end of another's (CFG P19, P20).
+func (g *VhostGroup) userItemWarnings() (texts []string) {
 	users := g.List("users")
-	anyName := g.Name == "$default" || slices.Contains(users, "*") || len(g.List("tokenGroups")) > 0 || (claims && g.IsSelectedByName())
+	anyName := g.Name == "$default" || slices.Contains(users, "*") || len(g.List("tokenGroups")) > 0
 	for _, attr := range []string{"sources", "targets", "sourcePattern", "targetPattern", "clientIds", "hostedAddresses"} {
 		for _, item := range g.List(attr) {
 			_, after, hasUser := strings.Cut(item, address.UserToken)

@@ -21,10 +21,10 @@ func warningsTo(problems *[]*Problem) func(e *Entity, attr, format string, args 
 func (c *Config) Unadmitted() (problems []*Problem) {
 	note := warningsTo(&problems)
 	problems = c.tokenWarnings()
-	policy, all, claims := c.Policy(), c.Of("vhost"), len(c.groupIssuers()) > 0
+	policy, all := c.Policy(), c.Of("vhost")
 	if !policy.Bool("enableVhostPolicy") {
 		if len(all) > 0 {
-			note(all[0], "", "vhost sections are ignored unless enableVhostPolicy of the policy section is yes")
+			note(all[0], "", "vhost sections are ignored, because enableVhostPolicy of the policy section is no")
 		}
 		if policy.Int("maxMessageSize") > 0 {
 			note(policy, "maxMessageSize", "this limit is ignored unless enableVhostPolicy is yes")
@@ -38,8 +38,8 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 			byName[e.Str("hostname")] = e
 		}
 		for _, g := range e.VhostGroups() {
-			ineffective := g.ineffectiveSettings(e.Bool("allowUnknownUser"), claims)
-			for _, text := range slices.Concat(ineffective, g.userItemWarnings(claims), g.guardedWarnings(e.Str("hostname"), guarded)) {
+			ineffective := g.ineffectiveSettings(e.Bool("allowUnknownUser"))
+			for _, text := range slices.Concat(ineffective, g.userItemWarnings(), g.guardedWarnings(e.Str("hostname"), guarded)) {
 				note(e, "groups", "'%s' %s", g.Name, text)
 			}
 		}
@@ -51,7 +51,7 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 		switch {
 		case e.Type.Name == "listener" && role != "inter-router" && defaultVhost == nil && (len(all) == 0 || (name != "" && find(name) == nil)):
 			if name == "" {
-				note(e, "", "every client is refused: enableVhostPolicy is yes, and there is no vhost")
+				note(e, "", "every client is refused: vhost policy is enabled, and there is no vhost")
 			} else {
 				note(e, "policyVhost", "every client is refused: neither the vhost '%s' nor the defaultVhost '%s' exists", name, policy.Str("defaultVhost"))
 			}
@@ -65,18 +65,17 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 	return slices.Concat(problems, c.unselectedVhostWarnings(vhosts, byName), c.tenantWarnings(vhosts))
 }
 
-// ineffectiveSettings returns a warning for each setting of the group that does not have the effect that it suggests. claims says that
-// tokens select groups.
-func (g *VhostGroup) ineffectiveSettings(unknownUsers, claims bool) (texts []string) {
+// ineffectiveSettings returns a warning for each setting of the group that does not have the effect that it suggests.
+func (g *VhostGroup) ineffectiveSettings(unknownUsers bool) (texts []string) {
 	note := func(format string, args ...any) { texts = append(texts, fmt.Sprintf(format, args...)) }
-	noUsers := len(g.List("users"))+len(g.List("tokenGroups")) == 0 && !(claims && g.IsSelectedByName())
+	noUsers := len(g.List("users"))+len(g.List("tokenGroups")) == 0
 	switch {
 	case g.Name == "$connector":
 		if g.Int("maxConnectionsPerSecond") > 0 {
 			note("has maxConnectionsPerSecond, which does not apply to connectors")
 		}
 	case noUsers && g.Name != "$default":
-		note("applies to no client: it has no users")
+		note("applies to no client: it has no users or tokenGroups")
 	case noUsers && !unknownUsers:
 		note("applies to no client: it has no users, and the vhost's allowUnknownUser is no")
 	case len(g.List("remoteHosts")) == 0:

@@ -13,11 +13,12 @@ import (
 // SEC 8.4.
 func TestGroupOfToken(t *testing.T) {
 	p := newPolicy(t, "", `"hostname": "v", "groups": {
-		"a": {"remoteHosts": "*"}, "b": {"remoteHosts": "*"}, "$default": {"remoteHosts": "*"}, "$connector": {"remoteHosts": "*"},
+		"a": {"remoteHosts": "*", "tokenGroups": "k8s:a"}, "b": {"remoteHosts": "*", "tokenGroups": "corp:b, k8s:b"},
+		"admins": {"remoteHosts": "*", "users": "admin"}, "$default": {"remoteHosts": "*"}, "$connector": {"remoteHosts": "*"},
 		"listed": {"remoteHosts": "*", "users": "corp:root", "tokenGroups": ""}, "mapped": {"remoteHosts": "*", "tokenGroups": "corp:/x:y"}}`)
 	for _, c := range [][4]string{
-		{"corp", "alice", "b", "b"}, {"k8s", "alice", "other b a", "a"}, {"corp", "root", "a", "listed"}, {"corp", "alice", "/x:y", "mapped"},
-		{"k8s", "alice", "/x:y corp:/x:y", ""}, {"corp", "a", "listed mapped $default $connector *", ""},
+		{"corp", "alice", "b", "b"}, {"k8s", "alice", "other b a", "a"}, {"corp", "root", "b", "listed"}, {"corp", "alice", "/x:y", "mapped"},
+		{"k8s", "alice", "/x:y corp:/x:y", ""}, {"corp", "a", "a admins listed mapped $default $connector *", ""},
 	} {
 		o := client(c[0]+":"+c[1], "10.0.0.1:1")
 		o.Token = &bearer.Identity{User: o.User, Issuer: c[0], Groups: strings.Fields(c[2])}

@@ -29,7 +29,7 @@ type rules struct {
 	connector      *group // the group for the connections of connectors
 }
 
-// A claim is a value of a token's groups claim. issuer is "" for any tokenIssuer.
+// A claim is a value of a token's groups claim.
 type claim struct{ issuer, value string }
 
 // Group names with a special meaning (CFG P7, P24).
@@ -88,9 +88,6 @@ func compile(ctx context.Context, lookup lookup, e *config.Entity, maxMessageSiz
 
 // addClaims records the claims that select a group, unless they select an earlier one.
 func (r *rules) addClaims(g *config.VhostGroup, made *group) {
-	if g.IsSelectedByName() {
-		r.byClaim[claim{value: g.Name}] = made
-	}
 	for _, item := range g.List("tokenGroups") {
 		issuer, value, _ := strings.Cut(item, ":")
 		r.byClaim[claim{issuer, value}] = cmp.Or(r.byClaim[claim{issuer, value}], made)
@@ -161,10 +158,8 @@ func (r *rules) claimedGroup(token *bearer.Identity) (first *group) {
 		return nil
 	}
 	for _, value := range token.Groups {
-		for _, g := range [...]*group{r.byClaim[claim{value: value}], r.byClaim[claim{token.Issuer, value}]} {
-			if g != nil && (first == nil || g.rank < first.rank) {
-				first = g
-			}
+		if g := r.byClaim[claim{token.Issuer, value}]; g != nil && (first == nil || g.rank < first.rank) {
+			first = g
 		}
 	}
 	return first

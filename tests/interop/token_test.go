@@ -26,8 +26,8 @@ const tokenPolicy = `policy {
 vhost {
     hostname: tokens
     groups: {
-        "applications": {"remoteHosts": "*", "sources": "work.app.*", "targets": "work.app.*"},
-        "limited": {"remoteHosts": "*", "sources": "work.limited.*", "targets": "work.limited.*", "maxMessagesPerSecond": 50},
+        "applications": {"tokenGroups": "sso:applications", "remoteHosts": "*", "sources": "work.app.*", "targets": "work.app.*"},
+        "limited": {"tokenGroups": "sso:limited", "remoteHosts": "*", "sources": "work.limited.*", "targets": "work.limited.*", "maxMessagesPerSecond": 50},
         "staff": {"users": "alice", "remoteHosts": "*", "sources": "work.staff.*", "targets": "work.staff.*"}
     }
 }

@@ -82,7 +82,7 @@ func guardedNetwork(t *Simulation) (hub *Router, entrances []*entrance) {
 	policy := []string{Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("$default", BothLists("s", "*"))}
 	for _, id := range identities {
 		if id.token {
-			policy = append(policy, ClaimedVhost(id.name, id.rights), ProviderKey.Section(t, id.name))
+			policy = append(policy, ClaimedVhost(id.name, id.name, id.rights), ProviderKey.Section(t, id.name))
 		} else {
 			policy = append(policy, RouterVhost(id.name, id.rights))
 		}

@@ -105,10 +105,13 @@ func TokenFor(user string, lifetime time.Duration, groups ...string) string {
 	return ProviderKey.Token(user, lifetime, issuertest.Claims{"groups": groups})
 }
 
-// ClaimedVhost returns a vhost without users. Its group "apps" has the rights, and "admins" may use any address.
-func ClaimedVhost(name, rights string) string {
+// ClaimedVhost returns a vhost without users, whose groups the claims of an issuer select: "apps" has the rights, and "admins" may use any address.
+func ClaimedVhost(name, issuer, rights string) string {
 	const common = `"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true, `
-	return Section("vhost", client.Attributes{"hostname": name, "groups": "{\n" + `"apps": {` + common + rights + `}, "admins": {` + common + AnyAddress + "}\n}"})
+	group := func(claim, rights string) string {
+		return `"` + claim + `": {"tokenGroups": "` + issuer + ":" + claim + `", ` + common + rights + "}"
+	}
+	return Section("vhost", client.Attributes{"hostname": name, "groups": "{\n" + group("apps", rights) + ", " + group("admins", AnyAddress) + "\n}"})
 }
 
 const Tenant = "acme"

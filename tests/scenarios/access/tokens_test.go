@@ -16,7 +16,7 @@ import (
 // tokenRouter returns a router with the queue "q", and the port of its listener for tokens. It logs all frames and messages.
 func tokenRouter(t *Simulation, role string) (*Router, int) {
 	r := Interior(t, "R", ProviderKey.Section(t, "corp"), QueueSection("q"), Section("policy", Attributes{"enableVhostPolicy": "yes"}),
-		RouterVhost("$default", AnyAddress), ClaimedVhost("tokens", BothLists("s", "q")+`, "maxSenders": 1, "maxBytesPerSecond": 100`), traceEverything)
+		RouterVhost("$default", AnyAddress), ClaimedVhost("tokens", "corp", BothLists("s", "q")+`, "maxSenders": 1, "maxBytesPerSecond": 100`), traceEverything)
 	return r, r.Listen(Attributes{
 		"role": role, "authenticatePeer": "yes", "tokenIssuer": "corp", "policyVhost": "tokens", "maxFrameSize": 512, "messageLoggingComponents": "all",
 	})
