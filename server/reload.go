@@ -214,9 +214,6 @@ func (s *Server) warnUnimplemented(settings []string) {
 // reportMistakes logs, lists and returns the results of findMistakes. The caller of the parser logs its warnings.
 func (s *Server) reportMistakes(cfg *config.Config) (texts, skipped []string) {
 	texts, skipped = s.findMistakes(cfg, func(module string, p *config.Problem) { s.logf(module, logging.Warning, "%v", p) })
-	for _, note := range cfg.Exposures() {
-		s.logf(logging.ConnMgr, logging.Notice, "%v", note)
-	}
 	var held []problem.Problem
 	for _, text := range skipped {
 		held = append(held, problem.ReloadFailed.New(problem.Warning, text, "A section is not applied: %s", text))

@@ -239,7 +239,6 @@ func TestCheck(t *testing.T) {
 		{"warnings are counted", configWithWarnings, nil, 0, "c.conf: no errors, 3 warnings\n", "warning: "},
 		{"warnings count", configWithWarnings, []string{"--strict"}, 1, "c.conf: no errors, 3 warnings\n", "c.conf:11: autoLink connection: there is no listener or connector 'brokr'"},
 		{"nothing to warn of", onFreePort, []string{"--strict"}, 0, "no errors, no warnings", ""},
-		{"a note does not count", "router {\n mode: interior\n id: A\n}\nlistener {\n port: 0\n role: inter-router\n}\n", []string{"--strict"}, 0, "no warnings", "note: "},
 		{"each fault once", "listener {\n port: 0\n requireSsl: yes\n}\n", nil, 0, "no errors, 1 warning", "would refuse every connection"},
 		{"one port twice", "listener {\n host: 0.0.0.0\n}\nlistener {\n host: 127.0.0.1\n port: 5672\n}\n", nil, 0, "1 warning", "c.conf:6: listener port: 127.0.0.1:5672: it cannot listen: the listener on 0.0.0.0:amqp"},
 		{"one port on two hosts", "listener {\n host: 127.0.0.2\n}\nlistener {\n host: 127.0.0.1\n}\n", nil, 0, "no warnings", ""},
