@@ -95,7 +95,7 @@ func clusterAuthWarning(cluster *Entity, entities []*Entity) string {
 	}
 	ca := caOf[cluster.Str("sslProfile")]
 	for _, e := range entities {
-		if e.Type.Name != "listener" || !e.Bool("authenticatePeer") || e.Str("role") == "inter-router" || e.Str("role") == "edge" {
+		if e.Type.Name != "listener" || !e.RequiresLogin(hasUsersFile(entities)) || e.Str("role") == "inter-router" || e.Str("role") == "edge" {
 			continue
 		}
 		if !cluster.Has("sslProfile") {

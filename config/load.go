@@ -132,6 +132,7 @@ func (l *loader) addProblems(e *Entity, lines map[string]int, err error) {
 // finish returns the Config and, if there were problems, a *LoadError.
 func (l *loader) finish() (*Config, error) {
 	if len(l.problems) == 0 {
+		l.config.implyPolicy()
 		l.config.Unimplemented = unimplemented(l.config.Entities)
 		return l.config, nil
 	}
@@ -386,6 +387,8 @@ func (l *loader) checkAcrossEntities(entities []*Entity, faulty map[string]bool)
 			if name := e.Str("tokenIssuer"); name != "" && !have["tokenIssuer/"+name] && !faulty["tokenIssuer"] {
 				l.addProblems(e, e.Given, attrErrorf(e.Type, "tokenIssuer", "Cannot find tokenIssuer '%s'", name))
 			}
+		case "sslProfile":
+			l.addProblems(e, e.Given, checkRevocationLists(e, entities))
 		case "sharedConfiguration":
 			if router != nil {
 				l.addProblems(e, e.Given, checkSharedConfiguration(router, e))

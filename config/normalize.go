@@ -117,6 +117,9 @@ func normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []Warni
 			}
 		}
 	}
+	if t.Name == "listener" {
+		e.implyTLS()
+	}
 	if t.Name == "broker" && !e.Has("name") {
 		e.Attrs["name"] = BrokerName
 	}

@@ -18,7 +18,7 @@ var policyTypes = []EntityType{
 			{Name: "maxMessageSize", Type: Integer, Amount: true, Default: int64(0), Create: true, Head: "Maximum Message Size",
 				Description: "maximum message size, in bytes, for vhosts that do not set their own. 0 means no limit. Requires vhost policy"},
 			{Name: "enableVhostPolicy", Type: Boolean, Default: false, Create: true, Head: "Enable Vhost Policy",
-				Description: "whether to enforce vhost policy. If true, access is denied unless a vhost section allows it. If not set, it is true when there is a vhost"},
+				Description: "whether to enforce vhost policy. If true, access is denied unless a vhost section allows it. If not set, it is true when there is a vhost or a policyDir"},
 			{Name: "enableVhostNamePatterns", Type: Boolean, Default: false, Create: true, Head: "Enable Vhost Name Patterns",
 				Description: "whether vhost host names are wildcard patterns"},
 			{Name: "policyDir", Type: Path, Default: "", Create: true, Head: "Policy Directory",

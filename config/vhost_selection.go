@@ -21,7 +21,7 @@ func (c *Config) selectableVhosts(e *Entity, vhosts *Vhosts, all []string) []str
 func (c *Config) unselectedVhostWarnings(vhosts *Vhosts, byName map[string]*Entity) (problems []*Problem) {
 	selected, hasClients := map[string]bool{}, false
 	for _, e := range c.Entities {
-		isListener := e.Type.Name == "listener" && admitsUsers(e)
+		isListener := e.Type.Name == "listener" && c.admitsUsers(e)
 		if !isListener && e.Type.Name != "connector" {
 			continue
 		}
@@ -43,7 +43,8 @@ func (c *Config) unselectedVhostWarnings(vhosts *Vhosts, byName map[string]*Enti
 }
 
 // admitsUsers reports whether a listener has peers to which policy applies. One for routers, or only for public HTTP pages, has none.
-func admitsUsers(l *Entity) bool {
-	onlyPublicPages := l.Bool("http") && !l.Bool("websockets") && !l.Bool("console") && !l.Bool("authenticatePeer") && !l.Bool("multiTenant")
+func (c *Config) admitsUsers(l *Entity) bool {
+	onlyPublicPages := l.Bool("http") && !l.Bool("websockets") && !l.Bool("console") && !l.Bool("multiTenant") &&
+		!l.RequiresLogin(hasUsersFile(c.Entities))
 	return l.Str("role") != "inter-router" && !onlyPublicPages
 }

@@ -82,7 +82,7 @@ func TestReloadAppliesTheDifference(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantDone := []string{
-		"log/POLICY deleted", "log/SERVER changed",
+		"log/POLICY deleted", "log/SERVER changed", "policy/None changed", // the first vhost enables the policy
 		"vhost/v created", "listener/h:2:goes deleted", "listener/h:2:comes created", "listener/h:3:differs changed",
 		"connector/far:4:out deleted", "connector/far:44:out created",
 		"address pattern b.* deleted", "address prefix a changed", "address pattern c.* created",

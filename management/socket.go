@@ -35,10 +35,11 @@ func hasPlugin(a *Agent, name string) bool {
 	return e != nil && e.kind.Name == "authServicePlugin"
 }
 
-// refreshListener adds the listener's counters and last error to attrs, and sets http if another attribute implies it (MG 7.1).
+// refreshListener adds the listener's counters and last error to attrs, with the effective authenticatePeer and http (MG 7.1).
 func refreshListener(a *Agent, e *entity, attrs map[string]any) {
 	s := a.server.ListenerStatus(e.identity)
 	attrs["refusedConnections"], attrs["failedConnections"], attrs["lastError"] = s.Refused, s.Failed, orNull(s.LastError)
+	attrs["authenticatePeer"] = e.config.Bool("authenticatePeer") || s.RequiresLogin
 	if e.config.Str("httpRootDir") != "" || e.config.Bool("console") {
 		attrs["http"] = true
 	}

@@ -183,6 +183,8 @@ func (a *Agent) runningSettings(e *entity) *config.Entity {
 	switch e.kind.Name {
 	case "router":
 		source, names = a.currentConfig.Router(), reloadedRouterAttributes
+	case "policy":
+		return a.runningPolicy(e.config)
 	case "brokerCluster":
 		names = memberListAttributes
 	case "broker":

@@ -2,14 +2,16 @@ package management
 
 import (
 	"errors"
+	"maps"
 
 	"qdrouter/config"
 )
 
-// refreshPolicy adds the counters of the connection policy (CFG P25).
+// refreshPolicy adds the counters of the connection policy (CFG P25), and the effective enableVhostPolicy.
 func refreshPolicy(a *Agent, _ *entity, attrs map[string]any) {
 	s := a.connections()
 	sessions, links, messages := a.policy.Denied()
+	attrs["enableVhostPolicy"] = a.policy.IsEnabled()
 	attrs["connectionsProcessed"] = s.Processed
 	attrs["connectionsDenied"] = s.Denied
 	attrs["connectionsCurrent"] = s.Current
@@ -68,7 +70,25 @@ func updateVhost(a *Agent, e *entity) error {
 	return changeVhost(a, a.entity(e.identity).config, e.config)
 }
 
-func deleteVhost(a *Agent, e *entity) error { return changeVhost(a, e.config, nil) }
+// deleteVhost refuses to delete a vhost that alone keeps the policy enabled (SEC 6.12).
+func deleteVhost(a *Agent, e *entity) error {
+	if section := a.currentConfig.Policy(); a.entities.count["vhost"] == 1 && section.EnablesVhosts(true) != section.EnablesVhosts(false) {
+		return badRequest("Deleting the last vhost would lift every restriction: first set enableVhostPolicy to yes or no in the policy section, and reload")
+	}
+	return changeVhost(a, e.config, nil)
+}
+
+// runningPolicy returns the policy section as an export needs it. If requests have deleted the vhosts
+// that imply enableVhostPolicy, it states that attribute.
+func (a *Agent) runningPolicy(section *config.Entity) *config.Entity {
+	if a.entities.count["vhost"] > 0 || !a.policy.IsEnabled() {
+		return section
+	}
+	running := *section
+	running.Given = maps.Clone(section.Given)
+	running.Given["enableVhostPolicy"] = 0
+	return &running
+}
 
 // changeVhost replaces the first vhost with the second in the policy. The first is nil for a creation, and the second for a
 // deletion.

@@ -1,6 +1,8 @@
 package management
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"qdrouter/amqp"
@@ -49,6 +51,26 @@ func TestVhosts(t *testing.T) {
 	b.want(t, 204, "", nil, "operation=DELETE", "type=vhost", "name=mine")
 	if got := vhost("v"); got != "" {
 		t.Errorf("the deleted vhost is still %q", got)
+	}
+}
+
+// SEC 6.12: no request lifts a policy that a vhost has enabled, and an export keeps it.
+func TestDeletingTheLastVhostOpensNothing(t *testing.T) {
+	isEnabled := func(b *fixture) any {
+		_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=policy"))
+		return rows[0]["enableVhostPolicy"]
+	}
+	requested := startedFixture(t, "router { id: solo }")
+	requested.perform(t, "CREATE vhost v hostname=v; CREATE vhost w hostname=w; DELETE vhost w")
+	requested.want(t, 400, "Deleting the last vhost would lift every restriction", nil, "operation=DELETE", "type=vhost", "name=v")
+
+	filed := startedFixture(t, "router { id: solo }\nvhost { name: v; hostname: v }")
+	filed.perform(t, "DELETE vhost v")
+	if isEnabled(requested) != true || isEnabled(filed) != true {
+		t.Errorf("the policy is enabled: %v and %v", isEnabled(requested), isEnabled(filed))
+	}
+	if all, _ := filed.exported(t, false); !strings.Contains(fmt.Sprint(all), "enableVhostPolicy:true") {
+		t.Errorf("the export would have no policy: %v", all)
 	}
 }
 

@@ -27,6 +27,7 @@ type Policy struct {
 
 	mu sync.Mutex // guards the fields below; never held while blocking
 	settings
+	enabled bool // vhost policy is enforced
 	names   *config.Vhosts
 	vhosts  map[string]*vhost // by hostname
 	rates   rateAccounts
@@ -42,15 +43,15 @@ func (p *Policy) OnChange(f func()) {
 
 // settings are the attributes of the policy section.
 type settings struct {
-	enabled        bool // vhost policy is enforced
-	patterns       bool // vhost names are patterns
+	enables        func(hasVhosts bool) bool // see [config.Entity.EnablesVhosts]
+	patterns       bool                      // vhost names are patterns
 	defaultVhost   string
 	maxMessageSize int64
 }
 
 func settingsOf(section *config.Entity) settings {
 	return settings{
-		enabled: section.Bool("enableVhostPolicy"), patterns: section.Bool("enableVhostNamePatterns"),
+		enables: section.EnablesVhosts, patterns: section.Bool("enableVhostNamePatterns"),
 		defaultVhost: section.Str("defaultVhost"), maxMessageSize: section.Int("maxMessageSize"),
 	}
 }
@@ -139,14 +140,28 @@ func (p *Policy) Change(section *config.Entity, gone, come []*config.Entity) (co
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		isRunning := p.enables != nil
 		p.settings, p.names = is, names
 		updateNames(names, gone, come, new([]error)) // cannot fail: checked above
 		p.replaceRules(gone, made)
+		p.setEnabled(p.enables(len(p.vhosts) > 0), isRunning)
 		p.updateRates()
 		if p.changed != nil {
 			p.changed()
 		}
 	}, nil
+}
+
+// setEnabled also logs a change in a running router, because adding or removing a vhost can cause it. The caller holds p.mu.
+func (p *Policy) setEnabled(enabled, isRunning bool) {
+	switch {
+	case !isRunning, enabled == p.enabled:
+	case enabled:
+		p.logf(router.Warning, "Vhost policy is now enforced: a client that no vhost admits is refused, unless enableVhostPolicy is no")
+	default:
+		p.logf(router.Warning, "Vhost policy is no longer enforced, because there is no vhost or enableVhostPolicy is no")
+	}
+	p.enabled = enabled
 }
 
 // includeUnchanged extends a change so that it also rebuilds every vhost that it did not mention.

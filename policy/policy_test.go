@@ -200,7 +200,7 @@ func TestExemptConnectionsAndGrants(t *testing.T) {
 	vhosts := []string{`"hostname": "v", "groups": {"$connector": {"sources": "s"}, "ptn": {"users": "ann", "remoteHosts": "*", "sourcePattern": "p", "targets": "t", "maxSenders": 7}}`,
 		`"hostname": "w", "groups": {}`}
 	p := newPolicy(t, "", vhosts...)
-	off, err := New(parse(t, `[["policy", {}], ["vhost", {`+vhosts[0]+`}]]`), nil)
+	off, err := New(parse(t, `[["policy", {"enableVhostPolicy": false}], ["vhost", {`+vhosts[0]+`}]]`), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

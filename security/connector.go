@@ -1,6 +1,7 @@
 package security
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ type ConnectorSettings struct {
 	Token          string // if set, only the mechanisms that present it are used
 	TLS            bool   // the connector has an sslProfile
 	Host           string // the host that it connects to
+	Exposed        bool   // see [IsExposed]
+	Option         string // the command-line option for SASLMechanisms; "" for a connector
 }
 
 // Warnings returns a warning for each unsupported mechanism that the connector names, and one if it can use none (CFG M11).
@@ -39,15 +42,29 @@ func (c ConnectorSettings) Warnings() []string {
 		}
 		warnings = append(warnings, text)
 	}
+	if c.Exposed && c.Token != "" && c.SASLMechanisms == "" {
+		warnings = append(warnings, "authentication will fail: "+c.explainWithheld(bearer.OAuthBearer))
+	}
 	return warnings
+}
+
+func (c ConnectorSettings) explainWithheld(mechanism string) string {
+	return mechanism + " would send credentials across the network without TLS: use TLS, or list the mechanism in " +
+		cmp.Or(c.Option, "the connector's saslMechanisms")
 }
 
 // ClientMechanisms returns the mechanisms that a connector may use, strongest first (CFG M11).
 func ClientMechanisms(c ConnectorSettings) []sasl.ClientMechanism {
 	allowed := strings.Fields(strings.ToUpper(c.SASLMechanisms))
-	return slices.DeleteFunc(c.usableMechanisms(), func(m sasl.ClientMechanism) bool {
+	mechanisms := slices.DeleteFunc(c.usableMechanisms(), func(m sasl.ClientMechanism) bool {
 		return len(allowed) > 0 && !slices.Contains(allowed, m.Name())
 	})
+	for i, m := range mechanisms {
+		if c.Exposed && NeedsTLS(m.Name(), allowed) {
+			mechanisms[i] = sasl.Withhold(m, c.explainWithheld(m.Name()))
+		}
+	}
+	return mechanisms
 }
 
 // usableMechanisms returns the mechanisms for which the connector has credentials.

@@ -44,6 +44,7 @@ var offerOrder = slices.Insert(slices.Clone(supportedMechanisms), len(supportedM
 type ListenerSettings struct {
 	SASLMechanisms    string // separated by spaces; empty for all
 	AuthenticatePeer  bool
+	LoginIsImplied    bool // AuthenticatePeer is set although the section does not say so
 	RequireEncryption bool
 	RequireSSL        bool
 	SSLProfile        string
@@ -57,10 +58,11 @@ func (l ListenerSettings) supports(name string) bool {
 }
 
 // TLS returns the configuration for the listener's next TLS connection. An AMQP client must present a certificate if EXTERNAL is
-// among the mechanisms (CFG S8). An HTTP client must if authentication is required and the profile has CAs (CFG H8).
+// among the mechanisms (CFG S8). An HTTP client must if authentication is required and the profile has CAs (CFG H8), except
+// where only passwords or tokens imply the login.
 func (l ListenerSettings) TLS(p *Profile) (*tls.Config, error) {
 	if l.HTTP {
-		return p.Server(l.AuthenticatePeer && p.hasAuthorities())
+		return p.Server(l.AuthenticatePeer && p.hasAuthorities() && (!l.LoginIsImplied || l.usesExternal()))
 	}
 	return p.Server(l.usesExternal())
 }
@@ -106,7 +108,11 @@ func (s *SASL) Accepts(l ListenerSettings) (passwords, tokens bool) {
 
 // A Peer is a client that is authenticating.
 type Peer struct {
-	Host netip.Addr
+	Host    netip.Addr
+	Exposed bool // see [IsExposed]
+
+	// Withheld says that the offer lacks a mechanism because the connection is exposed.
+	Withheld bool
 
 	// Pause waits for the given time. It fails if the client disconnects meanwhile.
 	Pause func(time.Duration) error
@@ -128,6 +134,10 @@ func (p *Peer) Leave() {
 func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 	var offer sasl.Offer
 	for _, name := range s.offeredMechanisms(l) {
+		if p.Exposed && NeedsTLS(name, s.namedMechanisms(l)) {
+			p.Withheld = true
+			continue
+		}
 		switch name {
 		case sasl.External:
 			offer = append(offer, sasl.OfferExternal())
@@ -256,6 +266,9 @@ func (s *SASL) explainEmptyOffer(l ListenerSettings) string {
 	}
 	if s.mechList != nil {
 		why = append(why, fmt.Sprintf("mech_list in %s is %s", s.path, strings.Join(s.mechList, " ")))
+	}
+	if l.LoginIsImplied {
+		why = append(why, "authenticatePeer is not set to no")
 	}
 	if slices.Contains(wanted, sasl.External) && l.SSLProfile == "" {
 		why = append(why, "EXTERNAL needs an sslProfile")

@@ -66,9 +66,9 @@ func TestBrokerLimitsFollowTheConfiguration(t *testing.T) {
 func TestQuotaFollowsTheUserThroughTheNetwork(t *testing.T) {
 	t.Parallel()
 	users := "saslConfigDir: " + saslDirWithAlice(t)
-	clients := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
-	host := start(t, section("router", "mode: interior", "id: A", users)+clients+brokerListener()+
-		section("listener", "name: routers", "host: 127.0.0.1", "port: 0", "role: inter-router")+
+	clients := section("listener", "name: l", "host: 127.0.0.1", "port: 0", noLogin)
+	host := start(t, section("router", "mode: interior", "id: A", users)+clients+brokerListener(noLogin)+
+		section("listener", "name: routers", "host: 127.0.0.1", "port: 0", "role: inter-router", noLogin)+
 		section("broker", "maxQueuesPerUser: 1")+section("queueTemplate", "prefix: t"))
 	second := start(t, section("router", "mode: interior", "id: B")+
 		section("connector", "host: 127.0.0.1", "port: "+port(host.Addr("routers")), "role: inter-router")+

@@ -330,7 +330,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			defer s.certified.forget(nc)
 			secure = s.certified.watch(nc, secure, profile)
 			settings := connectorSecurity(e, password, options.OwnToken)
-			settings.Host = t.host
+			settings.Host, settings.Exposed = t.host, isExposedConnector(e, security.IsExposed(nc.RemoteAddr(), false))
 			mechanisms := security.ClientMechanisms(settings)
 			if secure != nil && len(secure.Certificates) == 0 && settings.Token == "" {
 				mechanisms = passwordsFirst(mechanisms)

@@ -114,10 +114,10 @@ func handshakeTimeout(e *config.Entity) time.Duration {
 	return defaultHandshakeTimeout
 }
 
-func listenerSecurity(e *config.Entity) security.ListenerSettings {
-	return security.ListenerSettings{
+// listenerSecurity returns a listener's effective settings for logins and TLS.
+func listenerSecurity(e *config.Entity, sasl *security.SASL) security.ListenerSettings {
+	l := security.ListenerSettings{
 		SASLMechanisms:    e.Str("saslMechanisms"),
-		AuthenticatePeer:  e.Bool("authenticatePeer"),
 		RequireEncryption: e.Bool("requireEncryption"),
 		RequireSSL:        e.Bool("requireSsl"),
 		SSLProfile:        e.Str("sslProfile"),
@@ -125,6 +125,16 @@ func listenerSecurity(e *config.Entity) security.ListenerSettings {
 		TokenIssuer:       e.Str("tokenIssuer"),
 		HTTP:              isHTTP(e),
 	}
+	passwords, _ := sasl.Accepts(l)
+	l.AuthenticatePeer = e.RequiresLogin(passwords)
+	l.LoginIsImplied = l.AuthenticatePeer && !e.IsGiven("authenticatePeer")
+	return l
+}
+
+// isExposedConnector reports whether others can read a connector's connection. isRemote says that its
+// socket leads to another machine. A proxy can read the connection wherever it runs.
+func isExposedConnector(e *config.Entity, isRemote bool) bool {
+	return e.Str("sslProfile") == "" && (isRemote || e.Str("proxy") != "")
 }
 
 // connectorSecurity returns a connector's SASL settings for the given password, and its token, which may be nil.

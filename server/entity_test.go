@@ -111,7 +111,7 @@ func TestRefusals(t *testing.T) {
 		{"listener", map[string]any{"multiTenant": true}, ""},
 	}
 	for _, tt := range tests {
-		got := listenerRefusal(listenerSecurity(entityOf(t, tt.typeName, tt.attrs)), sasl)
+		got := listenerRefusal(listenerSecurity(entityOf(t, tt.typeName, tt.attrs), sasl), sasl)
 		if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 			t.Errorf("%s %v: refusal %q, want one with %q", tt.typeName, tt.attrs, got, tt.want)
 		}

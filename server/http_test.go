@@ -261,7 +261,7 @@ func TestFiles(t *testing.T) {
 func TestHTTPS(t *testing.T) {
 	ca, _, profile := tlsFiles(t)
 	alice, mallory := ca.For(t, "alice"), testca.New(t, "mallory")
-	r := start(t, profile+httpListener("plain")+httpListener("both", "sslProfile: p")+httpListener("https", "sslProfile: p", "requireSsl: yes")+
+	r := start(t, profile+httpListener("plain")+httpListener("both", "sslProfile: p", "requireSsl: no")+httpListener("https", "sslProfile: p")+
 		httpListener("known", "sslProfile: p", "authenticatePeer: yes", "saslMechanisms: EXTERNAL"))
 	for _, tt := range []struct {
 		listener, scheme string
@@ -352,7 +352,7 @@ func (r *testServer) websocketClient(listener string, o *goamqp.ConnOptions) (*g
 func TestMessageOverWebsocket(t *testing.T) {
 	t.Parallel()
 	_, _, profile := tlsFiles(t)
-	r := start(t, profile+httpListener("web", "sslProfile: p", "saslMechanisms: ANONYMOUS"))
+	r := start(t, profile+httpListener("web", "sslProfile: p", "requireSsl: no", "saslMechanisms: ANONYMOUS"))
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	session := func(scheme string) *goamqp.Session {

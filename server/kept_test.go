@@ -19,6 +19,7 @@ connector { name: away; host: 127.0.0.1; port: 1; role: route-container }
 queue { name: light; durable: no; maxCount: 5 }
 topic { name: news; durable: no }
 subscription { name: news::filed }
+policy { enableVhostPolicy: no }
 `
 
 // sections returns the router's export, with its sections in a fixed order.

@@ -67,8 +67,9 @@ type listener struct {
 	noteLimit        func(l *listener, reason string)       // lists a failed accept
 	logf             func(module string, level logging.Level, format string, args ...any)
 
-	multiTenant bool
-	policyVhost string
+	requiresLogin bool
+	multiTenant   bool
+	policyVhost   string
 
 	mistakes []problem.Problem // in its settings
 
@@ -98,6 +99,8 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 
 		RequireTLS:        p.settings.RequireSSL,
 		RequireEncryption: p.settings.RequireEncryption || p.settings.RequireSSL,
+		ImpliedAuth:       p.settings.LoginIsImplied,
+		ImpliedTLS:        !e.IsGiven("requireSsl"),
 	}
 	if e.Str("role") == "broker" {
 		in.Instead = s.brokerHandler(e.Str("broker"))
@@ -117,6 +120,7 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		network:          s.opts.Network,
 		http:             p.settings.HTTP,
 		routers:          p.options.Role == router.RoleInterRouter,
+		requiresLogin:    p.settings.AuthenticatePeer,
 		multiTenant:      p.options.MultiTenant,
 		policyVhost:      p.options.PolicyVhost,
 		keepAlive:        p.options.IdleTimeout == 0,
@@ -277,7 +281,8 @@ func (l *listener) info() management.ListenerStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// A configuration error is reported even before a client has run into it.
-	return management.ListenerStatus{LastError: cmp.Or(l.bindError, l.configFault(), l.lastError), Refused: l.refusals, Failed: l.failures}
+	return management.ListenerStatus{LastError: cmp.Or(l.bindError, l.configFault(), l.lastError), Refused: l.refusals, Failed: l.failures,
+		RequiresLogin: l.requiresLogin}
 }
 
 // detectProblems raises why the listener takes no connections.

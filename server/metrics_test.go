@@ -58,7 +58,8 @@ func scrapeEveryMetric(t *testing.T) (pages []string) {
 	var routers []*testServer
 	for _, id := range []string{"A", "B"} {
 		conf := section("router", "id: "+id) + profile + listenerL + httpListener("web") + section("tracing", "endpoint: "+collector.URL) +
-			section("brokerCluster", "name: c", "broker: clustered", members) + section("vhost", "hostname: v")
+			section("brokerCluster", "name: c", "broker: clustered", members) + section("vhost", "hostname: v") +
+			section("policy", "enableVhostPolicy: no")
 		for _, name := range []string{"clustered", "single"} {
 			conf += section("broker", "name: "+name, "dataDir: "+t.TempDir()) + section("queue", "name: q-"+name, "broker: "+name, "maxCount: 10") +
 				section("topic", "name: t-"+name, "broker: "+name) +

@@ -35,7 +35,7 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profileSet) (
 	if err != nil {
 		return listenerPlan{}, err
 	}
-	p := listenerPlan{options: options, settings: listenerSecurity(e)}
+	p := listenerPlan{options: options, settings: listenerSecurity(e, sasl)}
 	p.warnings = sasl.Warnings(p.settings)
 	if p.settings.SSLProfile != "" {
 		p.profile = profiles.resolver(p.settings.SSLProfile)
@@ -108,7 +108,9 @@ func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profileSet)
 		warn("error", "%v: every connection attempt fails until this is fixed", err)
 		token.Initial = "-"
 	}
-	for _, text := range append(connectorSecurity(e, password, token).Warnings(), unusedAttributes(e)...) {
+	settings := connectorSecurity(e, password, token)
+	settings.Exposed = isExposedConnector(e, !e.OnLoopback())
+	for _, text := range append(settings.Warnings(), unusedAttributes(e)...) {
 		warn("warning", "%s", text)
 	}
 	if profile := profiles.resolver(e.Str("sslProfile")); profile != nil {
@@ -141,7 +143,7 @@ func loadSASL(cfg *config.Config) (*security.SASL, []security.Fault, error) {
 		return nil, nil, loadError(rt.Problem("saslConfigDir", "CError", err.Error()))
 	}
 	if e := requiredListener(cfg); e != nil {
-		if why := listenerCannotListen(listenerSecurity(e), sasl); why != "" {
+		if why := listenerCannotListen(listenerSecurity(e, sasl), sasl); why != "" {
 			return nil, nil, loadError(e.Problem("", "CError", "it cannot listen, and the router does not start without it: "+why))
 		}
 	}

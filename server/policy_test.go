@@ -97,7 +97,7 @@ func testPolicy(t *testing.T, role, more string, client func(*testServer, string
 	refused()
 
 	// The policy section is reloaded too.
-	if err := r.Reload(parse(t, strings.Replace(conf(2, "other"), "enableVhostPolicy: yes", "maxConnections: 3", 1))); err != nil {
+	if err := r.Reload(parse(t, strings.Replace(conf(2, "other"), "enableVhostPolicy: yes", "enableVhostPolicy: no\nmaxConnections: 3", 1))); err != nil {
 		t.Fatal(err)
 	}
 	var third *goamqp.Conn
@@ -108,5 +108,6 @@ func testPolicy(t *testing.T, role, more string, client func(*testServer, string
 	if err := attach(third, "anything"); err != nil {
 		t.Errorf("without policy: %v", err)
 	}
+	r.awaitLog("Vhost policy is no longer enforced")
 	wantEOF(t, r.dialTo("l"))
 }

@@ -69,7 +69,8 @@ func (r *testServer) awaitNewestConnection(container string) (c router.Connectio
 func TestUserByLayers(t *testing.T) {
 	ca, _, profile := tlsFiles(t)
 	alice := ca.For(t, "alice")
-	r := start(t, profile+tlsListener("open", "saslMechanisms: ANONYMOUS")+tlsListener("strict", "saslMechanisms: EXTERNAL", "requireSsl: yes"))
+	r := start(t, profile+tlsListener("open", "saslMechanisms: ANONYMOUS", "requireSsl: no")+
+		tlsListener("strict", "saslMechanisms: EXTERNAL", "authenticatePeer: no"))
 	for _, tt := range []struct {
 		name, listener string
 		tls            bool
@@ -151,7 +152,7 @@ func (h *prefixedConn) Write(p []byte) (int, error) {
 // CFG R5, R6, R37: a client that speaks the wrong protocol gets no reply, and the log gives the reason.
 func TestWrongLayer(t *testing.T) {
 	_, _, profile := tlsFiles(t)
-	r := start(t, listenerL+profile+tlsListener("tls", "requireSsl: yes")+tlsListener("encrypted", "requireEncryption: yes"))
+	r := start(t, listenerL+profile+tlsListener("tls", "requireSsl: yes")+tlsListener("encrypted", "requireSsl: no", "requireEncryption: yes"))
 	hello := []byte{0x16, 3, 1, 0, 5, 1, 0, 0, 1, 0}
 	for _, tt := range []struct {
 		listener string

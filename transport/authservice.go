@@ -13,6 +13,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
 	"qdrouter/router"
+	"qdrouter/security"
 )
 
 // A Service is an external AMQP server that authenticates the clients of a listener (CFG 6). The router opens one connection to it
@@ -118,8 +119,10 @@ func (r *saslRelay) readSASL() (amqp.Performative, error) {
 }
 
 // offer returns the service's mechanisms that may be relayed (SEC 5.1). It omits those that are bound to the client's own TLS
-// connection or that add a security layer, and ANONYMOUS if authenticate is set.
-func (r *saslRelay) offer(authenticate bool) sasl.Offer {
+// connection or that add a security layer, and ANONYMOUS if authenticate is set. Credentials are
+// exposed if either the client's connection or the service's is.
+func (r *saslRelay) offer(authenticate bool, peer *security.Peer) sasl.Offer {
+	exposed := peer.Exposed || security.IsExposed(r.h.nc.RemoteAddr(), r.service.TLS != nil)
 	var offer sasl.Offer
 	for _, name := range r.offered {
 		upper := strings.ToUpper(string(name))
@@ -127,6 +130,8 @@ func (r *saslRelay) offer(authenticate bool) sasl.Offer {
 		case upper == sasl.External || strings.HasPrefix(upper, "GSS") || strings.HasSuffix(upper, "-PLUS"):
 		case upper == sasl.Anonymous && authenticate:
 		case r.service.Mechanisms != nil && !slices.Contains(r.service.Mechanisms, upper):
+		case exposed && security.NeedsTLS(upper, r.service.Mechanisms):
+			peer.Withheld = true
 		default:
 			offer = append(offer, sasl.Choice{Name: string(name), New: func() sasl.Mechanism { return &relayedMechanism{saslRelay: r, name: name} }})
 		}

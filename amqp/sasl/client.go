@@ -29,6 +29,15 @@ type noServerProof struct{}
 
 func (noServerProof) Finish([]byte) error { return nil }
 
+// Withhold returns a mechanism that sends nothing. If it is the best that the server offers, the
+// exchange fails with the reason, instead of falling back to a mechanism such as ANONYMOUS.
+func Withhold(m ClientMechanism, reason string) ClientMechanism { return withheld{m, reason} }
+
+type withheld struct {
+	ClientMechanism
+	reason string
+}
+
 type clientState uint8
 
 const (
@@ -97,6 +106,11 @@ func (c *Client) choose(offered []amqp.Symbol, out []byte) ([]byte, bool, error)
 		if !slices.ContainsFunc(offered, func(s amqp.Symbol) bool { return strings.EqualFold(string(s), m.Name()) }) {
 			continue
 		}
+		if w, ok := m.(withheld); ok {
+			refusal := c.fail()
+			refusal.Description += ": " + w.reason
+			return out, false, refusal
+		}
 		c.mechanism = m
 		c.state = awaitOutcome
 		init := amqp.SASLInit{Mechanism: amqp.Symbol(m.Name())}
@@ -109,7 +123,7 @@ func (c *Client) choose(offered []amqp.Symbol, out []byte) ([]byte, bool, error)
 }
 
 // fail ends the exchange with the text of CFG M12.
-func (c *Client) fail() error {
+func (c *Client) fail() *amqp.Error {
 	c.state = clientDone
 	name := "none"
 	if c.mechanism != nil {

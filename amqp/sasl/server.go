@@ -53,6 +53,12 @@ func (o Offer) find(name string) (Choice, bool) {
 	return Choice{}, false
 }
 
+// Has reports whether a mechanism is offered.
+func (o Offer) Has(name string) bool {
+	_, ok := o.find(name)
+	return ok
+}
+
 type serverState uint8
 
 const (

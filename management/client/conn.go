@@ -77,28 +77,27 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	err = c.runStep(ctx, "Opening connection", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, opts.Timeout) // the socket needs a deadline
 		defer cancel()
-		client := opts.saslClient()
-		nc, err := opts.dialAndNegotiate(ctx, tlsConfig, client)
+		nc, client, err := opts.dialAndNegotiate(ctx, tlsConfig, opts.saslClient)
 		if err == nil {
 			c.anonymous = client == nil || client.Mechanism() == sasl.Anonymous
 			c.wire = newWire(nc, c.containerID, opts.URL.Host, opts.Product, tokens)
 			err = c.wire.awaitOpen(ctx)
 		}
-		if !errors.Is(err, io.EOF) {
+		if !errors.Is(err, io.EOF) && (client != nil || !isUnauthorized(err)) {
 			return opts.addTokenHint(addMechanismHint(err, client), client)
 		}
 		if client == nil {
-			// A router that requires SASL silently closes a connection without it (CFG R4). Connect again to learn which mechanisms
-			// it offers.
+			// A router that requires SASL closes a connection without it, often silently (CFG R4). Connect again to learn which
+			// mechanisms it offers.
 			client = sasl.NewClient(nil)
-			if nc, _ := opts.dialAndNegotiate(ctx, tlsConfig, client); nc != nil {
+			if nc, _, _ := opts.dialAndNegotiate(ctx, tlsConfig, func(net.Conn) *sasl.Client { return client }); nc != nil {
 				nc.Close()
 			}
 			if client.Offered() != nil {
 				return addMechanismHint(errors.New("authentication is required"), client)
 			}
 		}
-		if tlsConfig == nil && opts.Connect == nil && c.wire == nil && client.Offered() == nil {
+		if tlsConfig == nil && opts.Connect == nil && (c.wire == nil || isUnauthorized(err)) && client.Offered() == nil {
 			return fmt.Errorf("the router closed the connection: %w; the listener probably needs TLS: try amqps://%s", err, opts.URL.HostPort())
 		}
 		return fmt.Errorf("the router closed the connection: %w", err)

@@ -78,12 +78,19 @@ func (o Options) usesSASL() bool {
 	return o.URL.Scheme == SchemeAMQPS || len(o.Mechanisms) > 0 || o.User != "" || o.Password != "" || o.Token != ""
 }
 
-// saslClient returns the client side of the SASL exchange, or nil if SASL is not used.
-func (o Options) saslClient() *sasl.Client {
+// saslClient returns the client side of the SASL exchange on a socket, or nil if SASL is not used.
+func (o Options) saslClient(nc net.Conn) *sasl.Client {
 	if !o.usesSASL() {
 		return nil
 	}
-	return sasl.NewClient(o.mechanisms())
+	// The owner of Connect knows where its connection leads, and guards the credentials itself.
+	return sasl.NewClient(o.mechanisms(o.Connect == nil && security.IsExposed(nc.RemoteAddr(), o.URL.Scheme == SchemeAMQPS)))
+}
+
+// isUnauthorized reports whether the router has closed the connection because it lacks a login or TLS.
+func isUnauthorized(err error) bool {
+	closed, ok := errors.AsType[*remoteCloseError](err)
+	return ok && closed.reason != nil && closed.reason.Condition == amqp.ErrCondUnauthorizedAccess
 }
 
 // addMechanismHint extends a connection error with the mechanisms that the router offers and the options that they need, if the
@@ -106,7 +113,7 @@ func addMechanismHint(err error, client *sasl.Client) error {
 		offers = append(offers, offer)
 	}
 	if offers == nil {
-		offers = []string{"no mechanism"}
+		offers = []string{"no mechanism (" + security.WithheldByListener + ")"}
 	}
 	return fmt.Errorf("%w; the router offers %s", err, strings.Join(offers, ", "))
 }
@@ -130,7 +137,7 @@ func optionsHint(mechanism amqp.Symbol) string {
 
 // mechanisms returns the SASL mechanisms that the options allow and have credentials for, best first. Without a certificate,
 // EXTERNAL is used only if it is named explicitly.
-func (o Options) mechanisms() []sasl.ClientMechanism {
+func (o Options) mechanisms(exposed bool) []sasl.ClientMechanism {
 	named := slices.ContainsFunc(o.Mechanisms, func(m string) bool { return strings.EqualFold(m, sasl.External) })
 	return security.ClientMechanisms(security.ConnectorSettings{
 		SASLMechanisms: strings.Join(o.Mechanisms, " "),
@@ -139,13 +146,15 @@ func (o Options) mechanisms() []sasl.ClientMechanism {
 		Token:          o.Token,
 		TLS:            o.URL.Scheme == SchemeAMQPS && (o.Certificate != "" || named),
 		Host:           o.URL.Host,
+		Exposed:        exposed,
+		Option:         "--sasl-mechanisms",
 	})
 }
 
 // dialAndNegotiate connects to a router and returns the connection, ready for the first AMQP frame. It negotiates TLS if config is
-// set, and SASL if client is set. Protocol headers are not pipelined: a router that expects a different header would close the
+// set, and SASL with the result of newClient, unless that is nil. Protocol headers are not pipelined: a router that expects a different header would close the
 // socket with unread data, and the reset would discard its reply.
-func (o Options) dialAndNegotiate(ctx context.Context, config *tls.Config, client *sasl.Client) (net.Conn, error) {
+func (o Options) dialAndNegotiate(ctx context.Context, config *tls.Config, newClient func(net.Conn) *sasl.Client) (net.Conn, *sasl.Client, error) {
 	connect := o.Connect
 	if connect == nil {
 		connect = func(ctx context.Context) (net.Conn, error) {
@@ -154,15 +163,16 @@ func (o Options) dialAndNegotiate(ctx context.Context, config *tls.Config, clien
 	}
 	raw, err := connect(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+	client := newClient(raw)
 	stop := context.AfterFunc(ctx, func() { raw.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	nc, err := negotiateLayers(ctx, raw, config, client)
 	if err != nil {
 		raw.Close()
 	}
-	return nc, err
+	return nc, client, err
 }
 
 // negotiateLayers runs the TLS handshake if config is set, the SASL exchange if client is set, and then the AMQP header exchange.

@@ -1,8 +1,12 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
+	"fmt"
+	"net"
+	"strings"
 	"testing"
 
 	"qdrouter/amqp/sasl"
@@ -85,7 +89,7 @@ func TestMechanisms(t *testing.T) {
 		{Options{URL: clear, Mechanisms: []string{"EXTERNAL", "PLAIN"}}, ""},
 	} {
 		got := ""
-		for i, m := range tt.opts.mechanisms() {
+		for i, m := range tt.opts.mechanisms(false) {
 			if i > 0 {
 				got += " "
 			}
@@ -93,6 +97,35 @@ func TestMechanisms(t *testing.T) {
 		}
 		if got != tt.want {
 			t.Errorf("%+v: %q, want %q", tt.opts, got, tt.want)
+		}
+	}
+}
+
+type addressedConn struct {
+	net.Conn
+	remote net.Addr
+}
+
+func (c addressedConn) RemoteAddr() net.Addr { return c.remote }
+
+// SEC 4.9
+func TestCredentialsStayOffTheNetwork(t *testing.T) {
+	secure, clear := URL{Scheme: SchemeAMQPS}, URL{Scheme: SchemeAMQP}
+	offer := sasl.NewServer(sasl.Offer{sasl.OfferPlain(nil), sasl.OfferAnonymous()}).Start(nil)[8:]
+	for _, tt := range []struct {
+		opts  Options
+		host  string
+		sends bool
+	}{
+		{Options{URL: clear, User: "u", Password: "secret"}, "127.0.0.1", true},
+		{Options{URL: clear, User: "u", Password: "secret"}, "192.0.2.1", false},
+		{Options{URL: clear, Token: "secret"}, "192.0.2.1", false},
+		{Options{URL: clear, Token: "secret", Mechanisms: []string{"plain"}}, "192.0.2.1", true},
+		{Options{URL: secure, User: "u", Password: "secret"}, "192.0.2.1", true},
+	} {
+		out, _, err := tt.opts.saslClient(addressedConn{remote: &net.TCPAddr{IP: net.ParseIP(tt.host)}}).Frame(offer, nil)
+		if bytes.Contains(out, []byte("secret")) != tt.sends || strings.Contains(fmt.Sprint(err), "--sasl-mechanisms") == tt.sends {
+			t.Errorf("%+v to %s: sent %q, error %v", tt.opts, tt.host, out, err)
 		}
 	}
 }

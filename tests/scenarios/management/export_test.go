@@ -110,7 +110,7 @@ func TestRouterStartedFromItsExportHasTheSameEntities(t *testing.T) {
 			t.Parallel()
 			store := filepath.Join(t.TempDir(), "store")
 			r := Standalone(t, Section("broker", Attributes{"dataDir": store}), QueueSection("filed"), MemoryQueueSection("dropped"),
-				Section("address", Attributes{"prefix": "filed.too"}), Section("policy", Attributes{"maxConnections": 99}),
+				Section("address", Attributes{"prefix": "filed.too"}), Section("policy", Attributes{"maxConnections": 99, "enableVhostPolicy": "no"}),
 				Section("console", Attributes{"proxy": "p", "home": "h"}))
 			Start(r)
 			mustManage(r, requestsOfEveryType, "create", "--stdin")
