@@ -43,6 +43,11 @@ type Options struct {
 	Anonymous, Passwords bool   // the available login methods
 	Host                 string // the listener's host name, if it is bound by name
 
+	// CheckLogin, if not nil, returns why a browser's connection must not carry a password or token, or nil.
+	CheckLogin func(browser net.Conn, isToken bool) error
+	// Refused, which CheckLogin needs, records a login that it has refused.
+	Refused func(browser net.Conn, reason error)
+
 	Tokens bool // users can log in with a token, which needs Identity
 	// Identity returns the user of an open connection, and when its token expires. The time is zero if it has no token.
 	Identity func(container string) (user string, expires time.Time, ok bool)

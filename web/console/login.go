@@ -37,7 +37,18 @@ func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	} else if why := endReason(r); why != "" {
 		said["ended"] = why
 	}
+	if err := c.checkLogin(r, !c.o.Passwords); err != nil && (c.o.Passwords || c.o.Tokens) { // show no form that would expose credentials
+		said["passwords"], said["tokens"], said["ended"] = false, c.o.Tokens && c.checkLogin(r, true) == nil, err.Error()
+	}
 	writeJSON(w, said)
+}
+
+// checkLogin returns why the connection of a request must not carry a password or token, or nil.
+func (c *Console) checkLogin(r *http.Request, isToken bool) error {
+	if c.o.CheckLogin == nil {
+		return nil
+	}
+	return c.o.CheckLogin(c.o.Browser(r), isToken)
 }
 
 func (c *Console) login(w http.ResponseWriter, r *http.Request) {
@@ -177,6 +188,10 @@ func (c *Console) dial(ctx context.Context, r *http.Request, who credentials, wi
 		o.Mechanisms = withoutUser
 	}
 	browser := c.o.Browser(r)
+	if err := c.checkLogin(r, who.Token != ""); err != nil && !who.isAnonymous() {
+		c.o.Refused(browser, err)
+		return nil, err
+	}
 	o.Connect = func(ctx context.Context) (net.Conn, error) { return c.o.Connect(ctx, browser) }
 	conn, err := client.Dial(ctx, o)
 	if err == nil && !who.isAnonymous() && conn.Anonymous() { // otherwise any user name would bypass the isOwnHost check
