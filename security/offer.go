@@ -87,6 +87,8 @@ func (s *SASL) offeredMechanisms(l ListenerSettings) []string {
 		case name == sasl.External && !l.usesExternal():
 		case name == sasl.Anonymous && l.AuthenticatePeer:
 		case name == proof.DigestMD5 && !asked && s.mechList == nil: // obsolete, so offered only on request (RFC 6331)
+		case name == sasl.Plain && asked && s.anyPassword:
+			names = append(names, name)
 		case TakesPassword(name) && !s.hasPasswordsFor(name) && (name != sasl.Plain || l.TokenIssuer == ""):
 		case l.supports(name):
 			names = append(names, name)
@@ -169,6 +171,8 @@ func (s *SASL) offerPlain(l ListenerSettings, p *Peer) sasl.Choice {
 		return err
 	}
 	switch {
+	case s.anyPassword:
+		return sasl.OfferPlain(func(_, _ string) error { return nil })
 	case l.TokenIssuer == "":
 		return sasl.OfferPlain(verify)
 	case s.users == nil:

@@ -31,7 +31,13 @@ type SASL struct {
 	mechList []string       // mech_list in upper case; nil if the key is absent
 	users    *userDirectory // nil when no password can be checked
 	throttle *loginThrottle
+
+	anyPassword bool // see AnyPassword
 }
+
+// AnyPassword returns the configuration of a development router. It has no users, and admits every
+// user name and password at a listener that lists PLAIN.
+func AnyPassword() *SASL { return &SASL{anyPassword: true} }
 
 // LoadSASL reads <dir>/<name>.conf, or searches the system's directories if dir is empty. Users come from the stores that this file
 // names and from usersPath, if set. Without any store, only mechanisms that need no password are offered. The faults are warnings

@@ -39,6 +39,7 @@ type Options struct {
 
 	// Development is for a router whose queues nobody has declared. They refuse receivers that ask for a
 	// topic, and are in memory unless their broker has a dataDir, where a new store is expected.
+	// It ignores the SASL configuration, and accepts any password where saslMechanisms lists PLAIN.
 	Development bool
 
 	// A test can simulate the network and the disk.
@@ -165,9 +166,11 @@ func (s *Server) applyConfig() error {
 	s.warnUnimplemented(s.cfg.Unimplemented)
 	s.reportMistakes(s.cfg)
 	rt := s.cfg.Router()
-	sasl, warnings, err := loadSASL(s.cfg)
-	if err != nil {
-		return err
+	sasl, warnings := security.AnyPassword(), []security.Fault(nil)
+	if !s.opts.Development {
+		if sasl, warnings, err = loadSASL(s.cfg); err != nil {
+			return err
+		}
 	}
 	s.sasl = sasl
 	for _, w := range warnings {

@@ -34,8 +34,9 @@ func New(o Options) (*config.Config, error) {
 		return new(config.Config), fmt.Errorf("the name of the data directory %q is not valid UTF-8", o.DataDir)
 	}
 	type attrs = map[string]any
-	listener := func(name string, port int) attrs {
-		return attrs{"name": name, "host": cmp.Or(o.Host, "127.0.0.1"), "port": port, "saslMechanisms": "ANONYMOUS", "console": name == Console}
+	listener := func(name string, port int, mechanisms string) attrs {
+		return attrs{"name": name, "host": cmp.Or(o.Host, "127.0.0.1"), "port": port, "saslMechanisms": mechanisms, "console": name == Console,
+			"managers": "*", "allowUserIdProxy": true}
 	}
 	broker := attrs{}
 	if o.DataDir != "" {
@@ -47,10 +48,10 @@ func New(o Options) (*config.Config, error) {
 		{"broker", broker},
 		{"queueTemplate", attrs{"prefix": "*"}},
 		{"topicTemplate", attrs{"prefix": TopicPrefix}},
-		{"listener", listener(Clients, o.Port)},
+		{"listener", listener(Clients, o.Port, "ANONYMOUS PLAIN")},
 	}
-	if o.Console {
-		sections = append(sections, [2]any{"listener", listener(Console, o.ConsolePort)})
+	if o.Console { // without PLAIN, because a password that is never wrong would admit any web page
+		sections = append(sections, [2]any{"listener", listener(Console, o.ConsolePort, "ANONYMOUS")})
 	}
 	text, _ := json.Marshal(sections) // it has only strings, numbers and booleans
 	return config.Parse("development configuration", config.FormatJSON, text)

@@ -16,8 +16,9 @@ type Options struct {
 	DataDir string // the directory in which queues are stored
 }
 
-// Start starts a router on 127.0.0.1 that needs no login, and returns its AMQP URL once it accepts connections. An address that starts
-// with "topic." becomes a topic on first use, and any other a queue. The router logs warnings to standard error, and has no console.
+// Start starts a router on 127.0.0.1, and returns its AMQP URL once it accepts connections. Every client has all rights, with any user
+// and password or without a login. An address that starts with "topic." becomes a topic on first use, and any other a queue. The router
+// logs warnings to standard error, and has no console.
 //
 // stop shuts the router down and waits for it. It may be called more than once. After an error, nothing is left running.
 func Start(o Options) (url string, stop func(), err error) {

@@ -92,3 +92,18 @@ func TestSubscriberDoesNotGetAQueue(t *testing.T) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }
+
+func TestAnyUserAndPasswordAreAccepted(t *testing.T) {
+	url, stop, err := servertest.Start(servertest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, login := range []amqp.SASLType{amqp.SASLTypePlain("guest", "guest"), amqp.SASLTypePlain("guest", "another"), amqp.SASLTypeAnonymous()} {
+		conn := must(amqp.Dial(ctx, url, &amqp.ConnOptions{SASLType: login}))
+		send(ctx, t, must(conn.NewSession(ctx, nil)), "orders")
+		conn.Close()
+	}
+}
