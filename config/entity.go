@@ -19,6 +19,7 @@ type Entity struct {
 	DefaultStore string
 
 	origins map[string]passwordOrigin // by attribute, of the passwords that are not as written
+	unexpanded map[string]any // see Unexpanded
 	shared  bool                      // see IsShared
 }
 

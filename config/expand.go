@@ -21,8 +21,12 @@ func expandSection(s *section, lookup func(string) (string, bool)) (errs []*synt
 	kept := s.attrs[:0]
 	for _, a := range s.attrs {
 		var err error
+		original := a.value
 		a.value, err = mapStrings(a.value, func(text string) (string, error) {
 			result, written, err := expand(text, s.name == "vhost", lookup)
+			if a.name == "openProperties" && written != wholeText {
+				a.unexpanded = original
+			}
 			if IsSecret(a.name) && written != wholeText {
 				result, a.origin = expandedPassword(result, result[:written])
 			}
@@ -39,18 +43,27 @@ func expandSection(s *section, lookup func(string) (string, bool)) (errs []*synt
 	return errs
 }
 
-// mapStrings replaces each string in a value, which may be a map or a list, by the result of f. It stops at the first error.
+// Unexpanded returns an attribute as the file has it, if its value has a variable that may hold a secret, and otherwise nil.
+// That applies to openProperties, in which some peers expect a key.
+func (e *Entity) Unexpanded(name string) any { return e.unexpanded[name] }
+
+// mapStrings returns a copy of a value, which may be a map or a list, with each string replaced by the result of f. It stops at
+// the first error.
 func mapStrings(value any, f func(string) (string, error)) (result any, err error) {
 	switch v := value.(type) {
 	case string:
 		return f(v)
 	case []any:
+		v = slices.Clone(v)
+		value = v
 		for i := range v {
 			if v[i], err = mapStrings(v[i], f); err != nil {
 				return nil, err
 			}
 		}
 	case map[string]any:
+		v = maps.Clone(v)
+		value = v
 		for _, key := range slices.Sorted(maps.Keys(v)) {
 			if v[key], err = mapStrings(v[key], f); err != nil {
 				return nil, err

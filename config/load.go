@@ -230,6 +230,9 @@ func (l *loader) entityOf(file string, t *EntityType, s *section) *Entity {
 		if known := t.Lookup(a.name); known != nil && e.IsGiven(known.Name) {
 			e.Given[known.Name] = a.line
 			e.setOrigin(known.Name, a.origin)
+			if a.unexpanded != nil {
+				e.unexpanded = map[string]any{known.Name: a.unexpanded}
+			}
 		}
 	}
 	if a := s.get("type"); a != nil {

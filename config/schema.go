@@ -269,11 +269,13 @@ func indexTypes(types []*EntityType) map[string]*EntityType {
 // request it means "keep the current secret".
 const Mask = safetext.Mask
 
-// Masked returns a copy of attrs that is safe to show: secrets are replaced by Mask and credentials in URLs are redacted.
-func (t *EntityType) Masked(attrs map[string]any) map[string]any {
-	shown := maps.Clone(attrs)
-	for i := range t.Attributes {
-		a := &t.Attributes[i]
+// Masked returns a copy of Attrs that is safe to show: secrets are replaced by Mask, credentials in URLs are redacted, and
+// variables that may hold secrets are not expanded.
+func (e *Entity) Masked() map[string]any {
+	shown := maps.Clone(e.Attrs)
+	maps.Copy(shown, e.unexpanded)
+	for i := range e.Type.Attributes {
+		a := &e.Type.Attributes[i]
 		if a.Hidden && shown[a.Name] != nil {
 			shown[a.Name] = Mask
 		} else if url, ok := shown[a.Name].(string); ok && safetext.IsURLName(a.Name) {

@@ -25,6 +25,7 @@ type attr struct {
 	empty  bool // nothing follows the colon in YAML, not even null
 
 	origin passwordOrigin // of a password
+	unexpanded any // see Entity.Unexpanded
 }
 
 func (s *section) add(name string, value any, line int) {

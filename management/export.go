@@ -102,8 +102,18 @@ func (x *export) item(d *definedEntity) amqp.Map {
 	if d.settings == nil {
 		return item
 	}
-	attributes, omitted := x.attributesOf(d.settings())
+	settings := d.settings()
+	attributes, omitted := x.attributesOf(settings)
 	item = append(item, amqp.MapEntry{Key: "attributes", Value: attributes})
+	var unexpanded []string
+	for name := range settings.Given {
+		if settings.Unexpanded(name) != nil {
+			unexpanded = append(unexpanded, name)
+		}
+	}
+	if len(unexpanded) > 0 {
+		item = append(item, amqp.MapEntry{Key: "unexpanded", Value: stringList(unexpanded)})
+	}
 	if len(omitted) > 0 {
 		item = append(item, amqp.MapEntry{Key: "omitted", Value: stringList(omitted)})
 	}

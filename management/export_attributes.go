@@ -4,6 +4,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -35,9 +36,16 @@ func (x *export) attributesOf(e *config.Entity) (attributes amqp.Map, omitted []
 		case attribute.Hidden, name == "proxyUsername" && text != "": // a file must have both parts of a proxy's login, or neither
 			omitted = append(omitted, name)
 			continue
-		case safetext.IsURLName(name) && hasLogin(text):
-			omitted = append(omitted, "the login in "+name)
-			value = urlLogin.ReplaceAllString(text, "$1")
+		case safetext.IsURLName(name):
+			if hasLogin(text) {
+				omitted, text = append(omitted, "the login in "+name), urlLogin.ReplaceAllString(text, "$1")
+			}
+			var query string
+			if value, query, _ = strings.Cut(text, "?"); query != "" {
+				omitted = append(omitted, "the query in "+name)
+			}
+		case e.Unexpanded(name) != nil:
+			value = e.Unexpanded(name)
 		}
 		attributes = append(attributes, amqp.MapEntry{Key: name, Value: toAMQP(value)})
 	}
@@ -47,7 +55,9 @@ func (x *export) attributesOf(e *config.Entity) (attributes amqp.Map, omitted []
 // bareLogin matches a URL whose login has no password, and may be a token.
 var bareLogin = regexp.MustCompile(`^[\w+.-]+://[^/?#]*@`)
 
-func hasLogin(url string) bool { return safetext.RedactURL(url) != url || bareLogin.MatchString(url) }
+func hasLogin(url string) bool {
+	return safetext.RedactPassword(url) != url || bareLogin.MatchString(url)
+}
 
 // sectionOfDefinition returns the shortest section of type t that defines d at the broker with the
 // section owner. A store does not record which attributes were given.

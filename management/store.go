@@ -24,7 +24,7 @@ type entity struct {
 
 // attributes returns the settings and the current status of e, with secrets masked.
 func (e *entity) attributes(a *Agent) map[string]any {
-	attrs := e.kind.Masked(e.config.Attrs)
+	attrs := e.config.Masked()
 	attrs["identity"] = e.identity
 	attrs["name"] = e.name
 	attrs["type"] = e.kind.LongName
@@ -140,7 +140,7 @@ func (a *Agent) addEntity(e *entity) {
 
 // String formats e for the log, with sorted attributes and masked secrets (MG 10).
 func (e *entity) String() string {
-	attrs := maps.Clone(e.config.Attrs)
+	attrs := e.config.Masked()
 	attrs["identity"], attrs["name"], attrs["type"] = e.identity, e.name, e.kind.LongName
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(attrs)) {

@@ -82,7 +82,7 @@ type Exporter struct {
 
 // A Status holds the counters of an Exporter.
 type Status struct {
-	Endpoint      string // with its password masked
+	Endpoint      string // with its password and query masked
 	Sent, Dropped uint64
 	LastError     string // empty if the last attempt succeeded
 }
@@ -93,7 +93,7 @@ func New(o Options) (*Exporter, error) {
 	if err != nil {
 		return nil, err
 	}
-	if address, err = restorePassword(address, o.Previous); err != nil {
+	if address, err = restoreSecrets(address, o.Previous); err != nil {
 		return nil, err
 	}
 	o.Previous = nil // do not keep a chain of exporters alive
@@ -139,21 +139,37 @@ func endpoint(configured string, environ func(string) string) (string, error) {
 	return u.String(), nil
 }
 
-// restorePassword replaces a masked password, as Status shows it, with that of the previous exporter. The password is
+// redact returns a valid URL as Status shows it.
+func redact(address string) string {
+	before, query, _ := strings.Cut(address, "?")
+	if before = safetext.RedactURLs(before); query != "" {
+		return before + "?" + safetext.Mask
+	}
+	return before
+}
+
+// restoreSecrets replaces a masked password or query, as Status shows them, with that of the previous exporter. They are
 // reused only for the same user at the same collector.
-func restorePassword(address string, previous *Exporter) (string, error) {
+func restoreSecrets(address string, previous *Exporter) (string, error) {
 	u, _ := url.Parse(address) // Endpoint has checked it
-	if password, _ := u.User.Password(); password != safetext.Mask {
-		return address, nil
-	}
+	old := new(url.URL)
 	if previous != nil {
-		old, _ := url.Parse(previous.url)
-		if _, ok := old.User.Password(); ok && old.Scheme == u.Scheme && old.Host == u.Host && old.User.Username() == u.User.Username() {
-			u.User = old.User
-			return u.String(), nil
-		}
+		old, _ = url.Parse(previous.url)
 	}
-	return "", fmt.Errorf("the password in the endpoint is the placeholder %s: give the real password", safetext.Mask)
+	isSame := old.Scheme == u.Scheme && old.Host == u.Host && old.User.Username() == u.User.Username()
+	if password, _ := u.User.Password(); password == safetext.Mask {
+		if _, hadPassword := old.User.Password(); !isSame || !hadPassword {
+			return "", fmt.Errorf("the password in the endpoint is the placeholder %s: give the real password", safetext.Mask)
+		}
+		u.User = old.User
+	}
+	if u.RawQuery == safetext.Mask {
+		if !isSame {
+			return "", fmt.Errorf("the query in the endpoint is the placeholder %s: give the real query", safetext.Mask)
+		}
+		u.RawQuery = old.RawQuery
+	}
+	return u.String(), nil
 }
 
 // parsePairs parses key=value,key=value. The values may be percent-encoded.
@@ -200,7 +216,7 @@ func signal(c chan struct{}) {
 
 // Status returns the exporter's counters and its last error.
 func (e *Exporter) Status() Status {
-	s := Status{Endpoint: safetext.RedactURLs(e.url), Sent: e.sent.Load(), Dropped: e.dropped.Load()}
+	s := Status{Endpoint: redact(e.url), Sent: e.sent.Load(), Dropped: e.dropped.Load()}
 	if why := e.failure.Load(); why != nil {
 		s.LastError = *why
 	}

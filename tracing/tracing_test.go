@@ -264,3 +264,15 @@ func TestInvalidHeaderIsNotShown(t *testing.T) {
 		t.Errorf("the error is %q", got)
 	}
 }
+
+func TestQueryOfTheEndpointIsMaskedAndRestored(t *testing.T) {
+	const address = "http://collector/v1/traces?api_key=secret"
+	previous := &Exporter{url: address}
+	shown := previous.Status().Endpoint
+	if restored, err := restoreSecrets(shown, previous); strings.Contains(shown, "secret") || restored != address {
+		t.Errorf("shown as %s, and restored as %s, %v", shown, restored, err)
+	}
+	if _, err := restoreSecrets(strings.Replace(shown, "collector", "other", 1), previous); err == nil {
+		t.Error("another collector gets the query")
+	}
+}

@@ -27,6 +27,7 @@ func (f *File) Conf() ([]byte, error) {
 		b = appendComments(append(b, '\n'), "", s.Comments)
 		b = fmt.Appendf(b, "%s {\n", s.Type)
 		for _, a := range s.Attributes {
+			f, a := f.unwrap(a)
 			value, err := f.confValue(s, a)
 			if err != nil {
 				return nil, s.fault(a, err)

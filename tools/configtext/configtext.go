@@ -36,6 +36,17 @@ type Attribute struct {
 	Value any
 }
 
+// WithVariables wraps an attribute's value that is already written for --expand-env.
+type WithVariables struct{ Value any }
+
+// unwrap returns the file whose settings apply to an attribute, and the attribute without a wrapper.
+func (f *File) unwrap(a Attribute) (*File, Attribute) {
+	if v, ok := a.Value.(WithVariables); ok {
+		return &File{}, Attribute{a.Name, v.Value}
+	}
+	return f, a
+}
+
 // fault returns the error for an attribute that a format cannot express.
 func (s *Section) fault(a Attribute, reason error) error {
 	label := s.Type

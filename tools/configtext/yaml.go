@@ -42,6 +42,7 @@ func (f *File) YAML() ([]byte, error) {
 func (f *File) yamlItem(s *Section) ([]byte, error) {
 	section := &yaml.Node{Kind: yaml.MappingNode}
 	for _, a := range s.Attributes {
+		f, a := f.unwrap(a)
 		value, err := f.yamlValue(s, a.Value)
 		if err != nil {
 			return nil, s.fault(a, err)

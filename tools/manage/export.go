@@ -119,7 +119,7 @@ func fileOf(head client.Map, items []any, unsaved bool) (file *configtext.File, 
 	}
 	file.Comments = []string{fmt.Sprintf(title, head.Text("router"))}
 	if file.ExpandsEnv {
-		file.Comments = append(file.Comments, "The router runs with --expand-env, and this text is written for that option. Variables are replaced by their values.")
+		file.Comments = append(file.Comments, "The router runs with --expand-env, and this text is written for that option. Variables are replaced by their values, except in openProperties.")
 	}
 	for _, note := range texts(field(head, "notes")) {
 		file.Comments, warnings = append(file.Comments, note), append(warnings, note)
@@ -144,7 +144,11 @@ func fileOf(head client.Map, items []any, unsaved bool) (file *configtext.File, 
 		}
 		attributes, _ := field(item, "attributes").(client.Map)
 		for _, e := range attributes {
-			s.Attributes = append(s.Attributes, configtext.Attribute{Name: e.Key, Value: withGoMaps(e.Value)})
+			value := withGoMaps(e.Value)
+			if slices.Contains(texts(field(item, "unexpanded")), e.Key) {
+				value = configtext.WithVariables{Value: value}
+			}
+			s.Attributes = append(s.Attributes, configtext.Attribute{Name: e.Key, Value: value})
 		}
 		file.Sections = append(file.Sections, s)
 	}

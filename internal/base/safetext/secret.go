@@ -13,9 +13,18 @@ import (
 // Mask is shown in place of a secret.
 const Mask = "*******"
 
-// RedactURL masks the password of a value that is meant to be a URL. The value may be malformed or lack a scheme, so
-// everything between the colon after the user name and the last @ counts as the password.
+// RedactURL masks the password and the query of a value that is meant to be a URL. A query often has an API key.
 func RedactURL(url string) string {
+	url = RedactPassword(url)
+	if before, query, _ := strings.Cut(url, "?"); query != "" {
+		return before + "?" + Mask
+	}
+	return url
+}
+
+// RedactPassword is RedactURL for the password alone. The value may be malformed or lack a scheme, so everything between the
+// colon after the user name and the last @ counts as the password, unless the value is only a path.
+func RedactPassword(url string) string {
 	at := strings.LastIndexByte(url, '@')
 	start := strings.IndexByte(url, ':')
 	if start >= 0 && strings.HasPrefix(url[start:], "://") {
@@ -23,7 +32,7 @@ func RedactURL(url string) string {
 	} else {
 		start = 0
 	}
-	if at < start {
+	if at < start || (strings.HasPrefix(url, "/") && !strings.HasPrefix(url, "//")) {
 		return url
 	}
 	user, _, hasPassword := strings.Cut(url[start:at], ":")
@@ -103,5 +112,6 @@ func IsSecretName(name string) bool {
 // IsURLName reports whether an attribute with this name holds a URL or a list of URLs.
 func IsURLName(name string) bool {
 	name = strings.ToLower(name)
-	return name == "endpoint" || name == "proxy" || name == "failoverlist" || strings.HasSuffix(name, "url") || strings.HasSuffix(name, "urls")
+	return name == "endpoint" || name == "proxy" || name == "failoverlist" || name == "websocketpath" ||
+		 strings.HasSuffix(name, "url") || strings.HasSuffix(name, "urls")
 }
