@@ -24,27 +24,50 @@ import (
 // cost for a PLAIN login, and the client for a SCRAM login.
 const defaultIterations = 15_000
 
-// formatUserLine returns a line of a users file with new keys for every SCRAM mechanism.
-func formatUserLine(user, password string) (string, error) {
-	var words []string
+// deriveKeys returns the keys of a password with the mechanisms, salts and iteration counts of like.
+// If like is nil, it uses every SCRAM mechanism and new salts.
+func deriveKeys(password string, like map[string]proof.Keys) (keys map[string]proof.Keys, err error) {
+	keys = map[string]proof.Keys{}
 	for _, m := range proof.SCRAMs {
-		salt := make([]byte, saltSize)
-		rand.Read(salt)
-		k, err := m.Keys(password, string(salt), defaultIterations)
-		if err != nil {
-			return "", err
+		k, ok := like[m.Name]
+		if like == nil {
+			salt := make([]byte, saltSize)
+			rand.Read(salt)
+			k.Salt, k.Iters = string(salt), defaultIterations
+		} else if !ok {
+			continue
 		}
-		b64 := base64.StdEncoding.EncodeToString
-		words = append(words, fmt.Sprintf("%s$%d:%s$%s:%s", m.Name, k.Iters, b64(salt), b64(k.StoredKey), b64(k.ServerKey)))
+		if keys[m.Name], err = m.Keys(password, k.Salt, k.Iters); err != nil {
+			return nil, err
+		}
 	}
-	return user + ":" + strings.Join(words, " ") + "\n", nil
+	return keys, nil
 }
 
-// Errors of AddUser, ChangeUser and RemoveUser.
+// formatKeys returns a line of a users file.
+func formatKeys(user string, keys map[string]proof.Keys) string {
+	var words []string
+	for _, m := range proof.SCRAMs {
+		if k, ok := keys[m.Name]; ok {
+			b64 := base64.StdEncoding.EncodeToString
+			words = append(words, fmt.Sprintf("%s$%d:%s$%s:%s", m.Name, k.Iters, b64([]byte(k.Salt)), b64(k.StoredKey), b64(k.ServerKey)))
+		}
+	}
+	return user + ":" + strings.Join(words, " ") + "\n"
+}
+
+// formatUserLine returns a line of a users file with new keys for every SCRAM mechanism.
+func formatUserLine(user, password string) (string, error) {
+	keys, err := deriveKeys(password, nil)
+	return formatKeys(user, keys), err
+}
+
+// Errors of the functions that edit a users file.
 var (
-	errNoUser   = errors.New("there is no such user")
-	errIsUser   = errors.New("the user already exists")
-	errUserName = errors.New("a user name must not be empty, start with #, or contain a colon or a control character")
+	errNoUser    = errors.New("there is no such user")
+	errIsUser    = errors.New("the user already exists")
+	errHasFormer = errors.New("the user already has a former password: end it with drop-former first")
+	errUserName  = errors.New("a user name must not be empty, start with #, or contain a colon or a control character")
 )
 
 // AddUser adds a user to the file, and creates the file if necessary.
@@ -55,7 +78,7 @@ func AddUser(path, user, password string) error {
 	if err := checkPrepared(user); err != nil {
 		return err
 	}
-	return editUsers(path, user, true, func(old string) (string, error) {
+	return editUsers(path, user, true, func(old string, _ secret) (string, error) {
 		if old != "" {
 			return "", errIsUser
 		}
@@ -63,48 +86,84 @@ func AddUser(path, user, password string) error {
 	})
 }
 
-// ChangeUser sets the password of an existing user.
+// ChangeUser sets the password of an existing user, and ends any former one. An unchanged password
+// keeps its keys unless they are weaker than new ones, so that its connections stay open.
 func ChangeUser(path, user, password string) error {
-	return editUsers(path, user, false, func(old string) (string, error) {
-		if old == "" {
-			return "", errNoUser
+	return editUsers(path, user, false, func(_ string, s secret) (string, error) {
+		isStrong := len(s.keys) == len(proof.SCRAMs) && s.keys[preferredSCRAM].Iters >= defaultIterations
+		if keys, err := deriveKeys(password, s.keys); err == nil && isStrong && (shareKey(keys, s.keys) || shareKey(keys, s.former)) {
+			return formatKeys(user, keys), nil
 		}
 		return formatUserLine(user, password)
 	})
 }
 
-// RemoveUser removes a user from the file.
-func RemoveUser(path, user string) error {
-	return editUsers(path, user, false, func(old string) (string, error) {
-		if old == "" {
-			return "", errNoUser
+// RotatePassword is like ChangeUser, but the present password stays valid until [DropFormerPassword].
+func RotatePassword(path, user, password string) error {
+	return editUsers(path, user, false, func(_ string, s secret) (_ string, err error) {
+		former := s.keys
+		if former == nil && s.password == "" {
+			return "", errUnknownScheme
+		} else if former == nil {
+			if former, err = deriveKeys(s.password, nil); err != nil {
+				return "", err
+			}
 		}
-		return "", nil
+		keys, err := deriveKeys(password, former)
+		if s.former != nil {
+			if !shareKey(keys, s.keys) {
+				return "", errHasFormer
+			}
+			former = s.former // the same command again changes nothing
+		}
+		return formatKeys(user, keys) + formerPrefix + formatKeys(user, former), err
 	})
 }
 
-// ListUsers returns the users of the file in order and, for each, whether the password is stored in plain text.
-func ListUsers(path string) (users []string, clear []bool, err error) {
+// DropFormerPassword ends the former password of a user, if there is one.
+func DropFormerPassword(path, user string) error {
+	return editUsers(path, user, false, func(old string, _ secret) (string, error) { return old, nil })
+}
+
+// RemoveUser removes a user from the file.
+func RemoveUser(path, user string) error {
+	return editUsers(path, user, false, func(string, secret) (string, error) { return "", nil })
+}
+
+// A User is an entry of a users file.
+type User struct {
+	Name        string
+	IsPlaintext bool // the password is stored in plain text
+	HasFormer   bool // a former password is still valid
+}
+
+// ListUsers returns the users of the file in order.
+func ListUsers(path string) (users []User, err error) {
 	data, err := safefile.ReadArgument(path, safefile.Large)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	t, err := parseUsers(data)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	text, _ := textfile.Decode(data) // parseUsers has succeeded
 	for line := range strings.Lines(text) {
 		if user, _, ok := splitUserLine(line); ok {
-			users, clear = append(users, user), append(clear, t.secrets[user].keys == nil && t.refused[user] == nil)
+			s := t.secrets[user]
+			users = append(users, User{user, s.keys == nil && t.refused[user] == nil, s.former != nil})
 		}
 	}
-	return users, clear, nil
+	return users, nil
 }
 
-// editUsers replaces a user's line by the result of change; "" stands for no line. All other lines are kept, including comments,
-// and are saved in UTF-8 with Unix line ends. The file is replaced atomically, and concurrent edits are serialized by a file lock.
-func editUsers(path, user string, create bool, change func(old string) (string, error)) error {
+// withoutUsers is the content of a file whose last user was removed. A blank file would close no connection (SEC 4.10).
+const withoutUsers = "# Edit this file with qdusers.\n"
+
+// editUsers replaces a user's line, and that of its former password, by the result of change; "" stands for no line. Unless create is
+// set, the user must exist. All other lines are kept, including comments, and are saved in UTF-8 with Unix line ends. The file is
+// replaced atomically, and concurrent edits are serialized by a file lock.
+func editUsers(path, user string, create bool, change func(old string, s secret) (string, error)) error {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real // replace the target, not the symbolic link
 	}
@@ -120,13 +179,16 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 	if _, err := data.ReadFrom(f); err != nil {
 		return err
 	}
-	if _, err := parseUsers(data.Bytes()); err != nil {
+	t, err := parseUsers(data.Bytes())
+	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	var before, after, old string
 	text, _ := textfile.Decode(data.Bytes()) // parseUsers has succeeded
 	for line := range strings.Lines(text) {
+		owner, _, isFormer := splitFormerLine(line)
 		switch name, _, ok := splitUserLine(line); {
+		case isFormer && owner == user:
 		case ok && name == user:
 			old = line
 		case old == "":
@@ -135,7 +197,10 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 			after += line
 		}
 	}
-	line, err := change(old)
+	if old == "" && !create {
+		return errNoUser
+	}
+	line, err := change(old, t.secrets[user])
 	if err != nil {
 		return err
 	}
@@ -146,7 +211,10 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 	if err != nil {
 		return err
 	}
-	return diskio.Replace(path, []byte(before+line+after), diskio.ReplaceOptions{Like: info, Durable: true})
+	if text = before + line + after; strings.TrimSpace(text) == "" {
+		text = withoutUsers
+	}
+	return diskio.Replace(path, []byte(text), diskio.ReplaceOptions{Like: info, Durable: true})
 }
 
 // openLocked opens a users file and locks it exclusively. With create, a missing file is created with mode 0600.

@@ -82,7 +82,7 @@ func TestEditorsWaitForEachOther(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if users, _, err := ListUsers(path); err != nil || len(users) != 8 {
+	if users, err := ListUsers(path); err != nil || len(users) != 8 {
 		t.Errorf("%v, %v, want 8 users", users, err)
 	}
 	if left, _ := filepath.Glob(path + ".*"); len(left) > 0 {

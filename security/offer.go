@@ -122,7 +122,8 @@ type Peer struct {
 	// Token verifies the client's token and keeps the result. It is needed on a listener with a tokenIssuer.
 	Token *bearer.Exchange
 
-	endLogin func() // ends the login in the throttle; nil until the client has sent a user name
+	account  *account // of the user name that the client has sent with a password; nil before that
+	endLogin func()   // ends the login in the throttle; nil until the client has sent a user name
 }
 
 // Leave must be called when the client's authentication has succeeded, failed or been abandoned.
@@ -155,7 +156,9 @@ func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 			})))
 		default:
 			m, _ := scramByName(name)
-			offer = append(offer, m.Offer(accountsFor(s, p, func(a *account) (proof.Keys, error) { return a.scramKeys(m) })))
+			accounts := accountsFor(s, p, func(a *account) (proof.Keys, error) { return a.scramKeys(m) })
+			accounts.Former = func() (proof.Keys, bool) { return p.account.formerKeys(m) }
+			offer = append(offer, m.Offer(accounts))
 		}
 	}
 	return offer
@@ -220,7 +223,8 @@ func (s *SASL) lookUpAccount(p *Peer, user string) (*account, error) {
 		}
 		waited += d
 	}
-	return s.users.findAccount(user), nil
+	p.account = s.users.findAccount(user)
+	return p.account, nil
 }
 
 // loginFailed counts a wrong password from p and returns the error to log.

@@ -13,7 +13,7 @@ import (
 	"qdrouter/security/internal/crl"
 )
 
-// This file applies a profile's crlFile (SEC 2.9).
+// This file decides which certificates a profile has stopped trusting: by its crlFile (SEC 2.9), or by a change of its CAs.
 
 // loadRevocations reads the revocation lists. The caller holds p.mu, and has loaded the CAs.
 func (p *Profile) loadRevocations(file string) (crl.Set, error) {
@@ -76,4 +76,21 @@ func (p *Profile) RevocationCheck() func(presented []*x509.Certificate) error {
 // a peer may delay that, and a caller may keep the configuration.
 func (p *Profile) refuseRevoked(s tls.ConnectionState) error {
 	return p.RevocationCheck()(s.PeerCertificates)
+}
+
+// TrustCheck rereads the profile's files, and returns a function that fails for the certificates of a
+// peer whose CA has left caCertFile. verified is the time of the peer's handshake, so a certificate
+// that has only expired since then passes. Every peer passes if the profile has no usable CA (SEC 2.11).
+func (p *Profile) TrustCheck() func(presented []*x509.Certificate, verified time.Time) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_ = p.refresh(false) // Faults reports the error
+	roots, isUsable := p.authorities(), len(p.cas.value) > 0
+	return func(presented []*x509.Certificate, verified time.Time) error {
+		// A CA's renewed certificate may not have been valid yet at the handshake.
+		if !isUsable || certs.VerifyChain(presented, roots, verified) == nil || certs.VerifyChain(presented, roots, time.Now()) == nil {
+			return nil
+		}
+		return fmt.Errorf("the CA of %.200s is no longer in the sslProfile's caCertFile", certs.Shown(presented[0]))
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -65,8 +64,8 @@ func TestUnknownSchemeIsNotAPassword(t *testing.T) {
 		if !errors.Is(users.loginError("new"), errUnknownScheme) || !errors.Is(CheckUsers(path), errUnknownScheme) {
 			t.Errorf("%q: a failed login says %v, and the check %v", entry, users.loginError("new"), CheckUsers(path))
 		}
-		if _, clear, err := ListUsers(path); err != nil || !slices.Equal(clear, []bool{true, false}) {
-			t.Errorf("%q: listed as plain text: %v, %v", entry, clear, err)
+		if users, err := ListUsers(path); err != nil || len(users) != 2 || !users[0].IsPlaintext || users[1].IsPlaintext {
+			t.Errorf("%q: listed as plain text: %v, %v", entry, users, err)
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 type secret struct {
 	password string
 	keys     map[string]proof.Keys // by mechanism; nil for a plain-text password
+	former   map[string]proof.Keys // of a former password that is still valid, with the salts of keys; or nil
 }
 
 // preferredSCRAM is the mechanism whose keys verify a PLAIN login if a user has several. It needs the least CPU per iteration.
@@ -100,18 +101,26 @@ func (s secret) supports(mechanism string) bool {
 type account struct {
 	secret
 	found         bool
-	name          string         // the user name that the client sent
-	seed          []byte         // the key from which fake credentials are derived
-	maxIterations int            // the highest iteration count among all users' keys; 0 if there are no keys
-	anyPlaintext  bool           // some user has a plain-text password
-	cache         *passwordCache // the cache of the file that contains the user
+	store         credentialStore // the store that has the user
+	version       []byte          // the seed of that store's table
+	usedFormer    bool            // the login is checked against the former password
+	name          string          // the user name that the client sent
+	seed          []byte          // the key from which fake credentials are derived
+	maxIterations int             // the highest iteration count among all users' keys; 0 if there are no keys
+	anyPlaintext  bool            // some user has a plain-text password
+	cache         *passwordCache  // the cache of the file that contains the user
 }
 
 // A passwordCache remembers the passwords of successful logins, as HMACs under a random per-process key. Key derivation is slow by
 // design, and would take minutes when thousands of clients reconnect at once.
 type passwordCache struct {
 	key     [sha256.Size]byte
-	digests sync.Map // by user name; bounded by the number of users in the file
+	digests sync.Map // by cacheKey; bounded by the number of passwords in the file
+}
+
+type cacheKey struct {
+	user   string
+	former bool
 }
 
 func newPasswordCache() *passwordCache {
@@ -126,9 +135,9 @@ func (m *passwordCache) digest(password string) []byte {
 	return mac.Sum(nil)
 }
 
-func (m *passwordCache) contains(user, password string) bool {
+func (m *passwordCache) contains(key cacheKey, password string) bool {
 	digest := m.digest(password) // computed even for an unknown user, to keep the timing uniform
-	known, ok := m.digests.Load(user)
+	known, ok := m.digests.Load(key)
 	return ok && hmac.Equal(known.([]byte), digest)
 }
 
@@ -149,8 +158,11 @@ const saltSize = 16
 // verifyPassword checks the password of a PLAIN login. If any user has SCRAM keys, it derives a key for every login, so that only a
 // client with the correct password can observe a difference in timing.
 func (a *account) verifyPassword(password string) bool {
-	if a.cache != nil && a.cache.contains(a.name, password) && a.found {
-		return true
+	for _, former := range []bool{false, true} {
+		if a.cache != nil && a.cache.contains(cacheKey{a.name, former}, password) && a.found {
+			a.usedFormer = former
+			return true
+		}
 	}
 	name := preferredSCRAM
 	if _, ok := a.keys[name]; !ok && len(a.keys) > 0 {
@@ -170,10 +182,12 @@ func (a *account) verifyPassword(password string) bool {
 		got, _ = m.Keys(password, want.Salt, want.Iters) // an error leaves got empty, which does not match
 	}
 	if hasKeys {
-		if subtle.ConstantTimeCompare(got.StoredKey, want.StoredKey) != 1 {
+		isCurrent := subtle.ConstantTimeCompare(got.StoredKey, want.StoredKey) == 1
+		a.usedFormer = !isCurrent && a.former != nil && subtle.ConstantTimeCompare(got.StoredKey, a.former[name].StoredKey) == 1
+		if !isCurrent && !a.usedFormer {
 			return false
 		}
-		a.cache.digests.Store(a.name, a.cache.digest(password))
+		a.cache.digests.Store(cacheKey{a.name, a.usedFormer}, a.cache.digest(password))
 		return true
 	}
 	// Hashing hides the length, which ConstantTimeCompare alone does not.

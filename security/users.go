@@ -24,12 +24,14 @@ type userTable struct {
 	maxIterations int              // the highest iteration count among the keys
 	anyPlaintext  bool             // some user has a plain-text password
 	unsupported   map[string]bool  // mechanisms for which some user has no credentials
+	blank         bool             // the file has nothing but white space
 	cache         *passwordCache   // discarded when the file changes
 }
 
 func newUserTable(data []byte) userTable {
 	seed := sha256.Sum256(data)
-	return userTable{secrets: map[string]secret{}, refused: map[string]error{}, seed: seed[:], unsupported: map[string]bool{}, cache: newPasswordCache()}
+	return userTable{secrets: map[string]secret{}, refused: map[string]error{}, seed: seed[:], unsupported: map[string]bool{},
+		blank: len(bytes.TrimSpace(data)) == 0, cache: newPasswordCache()}
 }
 
 func (t *userTable) add(name string, s secret) {
@@ -75,7 +77,7 @@ func (u *userDirectory) findAccount(user string) *account {
 		a.maxIterations, a.anyPlaintext = max(a.maxIterations, t.maxIterations), a.anyPlaintext || t.anyPlaintext
 		for _, name := range st.lookupKeys(user) {
 			if s, ok := t.secrets[name]; ok && !a.found {
-				a.secret, a.found = s, true
+				a.secret, a.found, a.store, a.version = s, true, st, t.seed
 			}
 		}
 	}
@@ -207,6 +209,9 @@ func parseUsers(data []byte) (userTable, error) {
 		n++
 		if err := checkVersion(line); err != nil {
 			return userTable{}, fmt.Errorf("line %d: %w", n, err)
+		}
+		if user, keys, ok := splitFormerLine(line); ok && !t.addFormer(user, keys) && len(t.slips) < maxSlips {
+			t.slips = append(t.slips, fmt.Errorf("line %d: the former password of %.100q is ignored, because it belongs to no entry above it", n, user))
 		}
 		user, rest, ok := splitUserLine(line)
 		if !ok {

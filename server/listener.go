@@ -26,7 +26,7 @@ import (
 
 const (
 	// rebindInterval is how often a failed bind is retried. It is also retried whenever a listener or connector is created (CFG
-	// L4). Open connections are checked against the revocation lists at the same interval (SEC 2.10).
+	// L4). Open connections are checked against the revocation lists and the users at the same interval (SEC 2.10, 4.10).
 	rebindInterval = 3 * time.Second
 
 	// bindLogInterval is the minimum interval between log lines about a failed bind.
@@ -93,6 +93,7 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		Options:     p.options,
 		Offer:       func(peer *security.Peer) sasl.Offer { return s.sasl.Offer(p.settings, peer) },
 		RequireAuth: p.settings.AuthenticatePeer,
+		LoggedIn:    s.logins.add,
 		OwnAccount:  s.ownAccountTest(e),
 		Limit:       handshakeTimeout(e),
 		Log:         routerLog{s.logs},

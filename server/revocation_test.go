@@ -2,9 +2,11 @@ package server
 
 import (
 	"crypto/tls"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,9 +14,12 @@ import (
 	"testing"
 	"time"
 
+	goamqp "github.com/Azure/go-amqp"
+
 	"qdrouter/broker/cluster"
 	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router"
+	"qdrouter/security"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/freeport"
 )
@@ -158,4 +163,101 @@ func TestRevokedMemberIsDisconnected(t *testing.T) {
 
 func hasConnectionOf(r *testServer, container string) bool {
 	return slices.ContainsFunc(r.router.Connections(), func(c router.ConnectionInfo) bool { return c.Container == container })
+}
+
+// SEC 4.10
+func TestRemovedUserIsDisconnected(t *testing.T) {
+	t.Parallel()
+	users, conf := usersFileWith(t, "gone", "stays")
+	_, _, profile := tlsFiles(t)
+	hub := start(t, strings.Replace(conf, "}", "mode: interior\nid: hub\n}", 1)+profile+section("queue", "name: jobs")+listenerL+tlsListener("tls")+
+		loopback("queues", "role: broker")+loopback("edge", "role: edge")+loopback("web", "console: yes", "managers: gone, stays"))
+	sessions := map[string]*consoleUser{}
+	for _, user := range []string{"gone", "stays"} {
+		for _, listener := range []string{"l", "queues"} {
+			if err := hub.admission(listener, goamqp.SASLTypePlain(user, "secret")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		connector := func(listener string, attrs ...string) string {
+			return section("connector", append(attrs, "host: 127.0.0.1", "port: "+port(hub.Addr(listener)), "saslUsername: "+user, "saslPassword: pass:secret")...)
+		}
+		start(t, section("router", "mode: edge", "id: "+user)+profile+connector("edge", "role: edge")+connector("web", "websocketPath: /")+
+			connector("tls", "sslProfile: p", "verifyHostname: no"))
+		sessions[user] = hub.visit("web")
+		if status, answer := sessions[user].request("login", `{"user": "`+user+`", "password": "secret"}`); status != http.StatusOK {
+			t.Fatal(answer)
+		}
+	}
+	const each = 7 // a console session has two connections
+	hasLogins := func(n int) func() bool {
+		return func() bool {
+			hub.logins.mu.Lock()
+			defer hub.logins.mu.Unlock()
+			return len(hub.logins.open) == n
+		}
+	}
+	idsOf := func(user string) (ids []uint64) {
+		for _, c := range hub.router.Connections() {
+			if c.User == user {
+				ids = append(ids, c.ID)
+			}
+		}
+		return slices.Sorted(slices.Values(ids))
+	}
+	eventually(t, "all connections", func() bool { return hasLogins(2*each)() && len(idsOf("stays")) == each })
+	before := idsOf("stays")
+	if err := security.RemoveUser(users, "gone"); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "only the other user's connections", func() bool {
+		hub.closeRevoked()
+		return hasLogins(each)() && len(idsOf("gone")) == 0
+	})
+	hub.awaitLog(`the user "gone" has been removed`)
+	for user, want := range map[string]int{"gone": http.StatusUnauthorized, "stays": http.StatusOK} {
+		eventually(t, fmt.Sprint("status ", want, " for the session of ", user), func() bool {
+			status, _ := sessions[user].request("schema", "")
+			return status == want
+		})
+	}
+	if after := idsOf("stays"); !slices.Equal(after, before) {
+		t.Errorf("the other user has the connections %v, want still %v", after, before)
+	}
+}
+
+// SEC 2.11
+func TestRemovedCAEndsConnectionsAtAReload(t *testing.T) {
+	t.Parallel()
+	removed, dir, profile := tlsFiles(t)
+	kept := testca.New(t, "Kept")
+	trust := func(cas ...testca.Pair) {
+		var file []byte
+		for _, ca := range cas {
+			file = append(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Cert.Raw})...)
+		}
+		if err := os.WriteFile(filepath.Join(dir, "ca.pem"), file, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	trust(removed, kept)
+	conf := profile + tlsListener("l", "saslMechanisms: EXTERNAL")
+	r, leaving, staying := start(t, conf), removed.For(t, "leaving"), kept.For(t, "staying")
+	tc := tlsClient(t, r.dialTo("l"), &leaving)
+	tlsClient(t, r.dialTo("l"), &staying)
+	eventually(t, "the handshakes", func() bool { return r.certifiedCount() == 2 })
+	for _, step := range []struct {
+		name string
+		do   func()
+		want int
+	}{
+		{"an empty file and a reload", func() { trust(); r.mustReload(conf) }, 2},
+		{"a removed CA", func() { trust(kept); r.closeRevoked() }, 2},
+		{"the next reload", func() { r.mustReload(conf) }, 1},
+	} {
+		if step.do(); r.certifiedCount() != step.want {
+			t.Errorf("after %s: %d connections, want %d", step.name, r.certifiedCount(), step.want)
+		}
+	}
+	expectEnd(t, tc)
 }

@@ -80,6 +80,7 @@ type Server struct {
 	shared    sharedExchange
 	profiles  *profileSet
 	certified certifiedPeers
+	logins    passwordLogins
 	issuers   issuerSet
 	tracer    tracer
 

@@ -6,16 +6,23 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 )
 
 // VerifyServer verifies a server's chain, leaf first, against roots. It requires neither an extended key usage nor subject
 // alternative names (SEC 1.6, 1.7).
 func VerifyServer(chain []*x509.Certificate, roots *x509.CertPool) error {
+	return VerifyChain(chain, roots, time.Now())
+}
+
+// VerifyChain is VerifyServer for either end of a connection, at a given time.
+func VerifyChain(chain []*x509.Certificate, roots *x509.CertPool, at time.Time) error {
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		intermediates.AddCert(c)
 	}
 	_, err := chain[0].Verify(x509.VerifyOptions{
+		CurrentTime:   at,
 		Roots:         roots,
 		Intermediates: intermediates,
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageAny},

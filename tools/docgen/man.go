@@ -199,12 +199,13 @@ func qdusersPage(c *cli.Command) string {
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
 	r.paragraph(`qdusers edits the file named by usersFile in the router section of qdrouterd.conf. The file stores verifiers,
-not passwords, for PLAIN and for SCRAM with SHA-1, SHA-256 and SHA-512. A change applies from the next
-login; the router needs no restart.`)
+not passwords, for PLAIN and for SCRAM with SHA-1, SHA-256 and SHA-512. The router needs no reload. Within seconds, it
+closes the connections of a removed user or a replaced password.`)
 	r.section("OPERATIONS")
 	r.item("add USER", "Add a user. Creates the file if it does not exist.")
-	r.item("change USER", "Change a user's password.")
-	r.item("remove USER", "Remove a user. The user's existing connections stay open.")
+	r.item("change USER", "Change a user's password. With --keep-former, the present password stays valid.")
+	r.item("drop-former USER", "End the password that change --keep-former has kept.")
+	r.item("remove USER", "Remove a user.")
 	r.item("list", "List the user names.")
 	commandOptions(r, c)
 	r.section("EXAMPLES")

@@ -23,13 +23,14 @@ import (
 // defaultUsersFile is the file that qdusers edits without --file.
 const defaultUsersFile = "/etc/qpid-dispatch/users"
 
-var userOperations = []string{"add", "change", "remove", "list"}
+var userOperations = []string{"add", "change", "drop-former", "remove", "list"}
 
-// Qdusers returns the command that edits the defaultUsersFile of a router. It does not contact the router: a change applies from the next
-// login.
+// Qdusers returns the command that edits the defaultUsersFile of a router. It does not contact the router: the router notices
+// the change.
 func Qdusers(version string) *cli.Command {
 	flags := cli.NewFlags()
 	path := flags.StringP("file", "f", defaultUsersFile, "the users `FILE` (default "+defaultUsersFile+")")
+	keepFormer := flags.Bool("keep-former", false, "with change, keep the present password valid until drop-former")
 	return &cli.Command{
 		Name: "qdusers <operation> [user]",
 		Intro: "Operations: " + strings.Join(userOperations, ", ") + `. add and change prompt for the password. If standard input is not a
@@ -45,6 +46,8 @@ terminal, they read the password from its first line.`,
 				return cli.UsageError("No operation specified")
 			case !slices.Contains(userOperations, args[0]):
 				return cli.UsageError(fmt.Sprintf("Unknown operation %s: choose from %s", args[0], strings.Join(userOperations, ", ")))
+			case *keepFormer && args[0] != "change":
+				return cli.UsageError("--keep-former needs the operation change")
 			case args[0] == "list":
 				want = 1
 			}
@@ -57,7 +60,7 @@ terminal, they read the password from its first line.`,
 				return listUsers(*path, s.Out)
 			}
 			_, missing := os.Stat(*path)
-			if err := editUser(*path, args[0], args[1], s); err != nil {
+			if err := editUser(*path, args[0], args[1], *keepFormer, s); err != nil {
 				return client.Failf("UsersError", "%s: %w", args[1], err)
 			}
 			service, _ := user.Lookup(security.ServiceUser)
@@ -67,9 +70,12 @@ terminal, they read the password from its first line.`,
 	}
 }
 
-func editUser(path, verb, user string, s cli.Streams) error {
-	if verb == "remove" {
+func editUser(path, verb, user string, keepFormer bool, s cli.Streams) error {
+	switch verb {
+	case "remove":
 		return security.RemoveUser(path, user)
+	case "drop-former":
+		return security.DropFormerPassword(path, user)
 	}
 	password, err := readNewPassword(user, s)
 	switch {
@@ -77,20 +83,25 @@ func editUser(path, verb, user string, s cli.Streams) error {
 		return err
 	case verb == "add":
 		return security.AddUser(path, user, password)
+	case keepFormer:
+		return security.RotatePassword(path, user, password)
 	}
 	return security.ChangeUser(path, user, password)
 }
 
 func listUsers(path string, out io.Writer) error {
-	users, clear, err := security.ListUsers(path)
+	users, err := security.ListUsers(path)
 	if err != nil {
 		return err
 	}
-	for i, user := range users {
-		if clear[i] {
-			user += "  (password stored in plain text: change it)"
+	for _, user := range users {
+		remark := ""
+		if user.IsPlaintext {
+			remark = "  (password stored in plain text: change it)"
+		} else if user.HasFormer {
+			remark = "  (former password still valid: end it with drop-former)"
 		}
-		fmt.Fprintln(out, user)
+		fmt.Fprintln(out, user.Name+remark)
 	}
 	if err := security.CheckUsers(path); err != nil {
 		return client.Failf("UsersError", "%w", err)

@@ -11,6 +11,10 @@ type Accounts[Secret any] struct {
 	// Find returns the secret of a user.
 	Find func(user string) (Secret, error)
 
+	// Former, if not nil, is called when a SCRAM proof does not match the result of Find. It may return
+	// the secret of the user's former password, which must have the same salt and iteration count.
+	Former func() (_ Secret, ok bool)
+
 	// Wrong is called when a client that claims to be user fails the proof. It returns the error to log.
 	Wrong func(user string) error
 }

@@ -2,6 +2,7 @@ package proof
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -67,12 +68,32 @@ type scramServer struct {
 	asked        bool
 	found        bool
 	cause        error // the error of find
+	keys         Keys  // shares its slices with the conversation
 }
 
 func (m *scramServer) find(user string) (Keys, error) {
 	keys, err := m.accounts.Find(user)
-	m.found, m.cause = err == nil, err
+	keys.StoredKey, keys.ServerKey = slices.Clone(keys.StoredKey), slices.Clone(keys.ServerKey)
+	m.keys, m.found, m.cause = keys, err == nil, err
 	return keys, err
+}
+
+// step passes a response to the conversation, and tries a wrong proof again with the former password.
+// The library takes only one set of keys, so the second try resumes a copy with those keys overwritten.
+func (m *scramServer) step(response string) (challenge string, err error) {
+	before := *m.conversation
+	challenge, err = m.conversation.Step(response)
+	if !m.found || challenge != scram.ErrInvalidProof || m.accounts.Former == nil {
+		return challenge, err
+	}
+	former, ok := m.accounts.Former()
+	if !ok {
+		return challenge, err
+	}
+	copy(m.keys.StoredKey, former.StoredKey)
+	copy(m.keys.ServerKey, former.ServerKey)
+	m.conversation = &before
+	return m.conversation.Step(response)
 }
 
 // errMalformed hides the library's text, which quotes the peer.
@@ -88,7 +109,7 @@ func (m *scramServer) Step(response []byte) ([]byte, bool, error) {
 	if m.conversation.Valid() {
 		return nil, true, nil
 	}
-	challenge, err := m.conversation.Step(string(response))
+	challenge, err := m.step(string(response))
 	switch {
 	case err == nil:
 		return []byte(challenge), false, nil
