@@ -45,6 +45,7 @@ func (s *Server) ReloadFrom(load func() (*config.Config, error)) (r ReloadResult
 	}
 	s.problems.Hold("reload")
 	s.afterOwnReload()
+	s.closeDistrusted()
 	if fault := s.shared.describeOverriddenFile(); fault != "" {
 		r.Warnings = append(r.Warnings, "the router "+fault)
 	}
