@@ -99,7 +99,7 @@ func checkEntity(e *Entity) []error {
 	case "router":
 		return checkRouterID(e)
 	case "listener":
-		return slices.Concat(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls"), checkAlternatives(e, "tokenIssuer", "saslPlugin"), checkBalancers(e))
+		return slices.Concat(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls"), checkAlternatives(e, "tokenIssuer", "saslPlugin"), checkBalancers(e), checkOrigins(e))
 	case "connector":
 		return slices.Concat(checkOpenProperties(e), checkOpenName(e, "virtualHost", "inter-router"), checkOpenName(e, "containerId", "inter-router", "edge"),
 			checkAlternateURLs(e), checkAlternatives(e, "saslTokenFile", "saslPassword"), checkTokenFile(e, "saslTokenFile"), checkTunnel(e))

@@ -152,8 +152,6 @@ var transportTypes = []EntityType{
 			{Name: "proxyProtocolFrom", Type: String, Create: true, New: true,
 				Description: "comma-separated IP addresses and CIDR ranges of load balancers. Their connections must start with a PROXY protocol header, version 1 or 2, " +
 					"which gives the client's address. Other addresses connect without one"},
-			{Name: "refuseWebPages", Type: Boolean, Create: true, New: true,
-				Description: "whether to refuse a WebSocket request with an Origin header, which browsers send and routers do not. HTTP listeners only"},
 			{Name: "allowedOrigins", Type: String, Create: true, New: true,
 				Description: "comma-separated list of the origins, such as https://app.example.com, whose web pages may open a WebSocket without a password or token. " +
 					"* matches every origin. HTTP listeners for clients only"},

@@ -2,9 +2,7 @@ package server
 
 import (
 	"encoding/json"
-	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"path/filepath"
@@ -132,30 +130,6 @@ func TestConsoleRefusesDNSRebinding(t *testing.T) {
 	}
 }
 
-// The detailed metrics name clients and addresses as the console does. Only the console of a
-// development router refuses them by host name, because scrapers use names of all kinds.
-func TestDetailedMetricsRefuseDNSRebinding(t *testing.T) {
-	for _, c := range []struct {
-		host, setting, name string
-		dev                 bool
-		want                int
-	}{
-		{"127.0.0.1", "console: yes", "evil.example", true, 403},
-		{"127.0.0.1", "console: yes", "localhost", true, 200},
-		{"127.0.0.1", "console: yes", "router.example", false, 200},
-		{"127.0.0.1", "http: yes", "router.example", true, 200},
-		{"0.0.0.0", "console: yes", "router.example", true, 200},
-	} {
-		r := startWithOptions(t, section("listener", "name: web", "host: "+c.host, "port: 0", c.setting), Options{Development: c.dev})
-		nc, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", r.Addr("web").(*net.TCPAddr).Port))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer nc.Close()
-		wantAnswer(t, nc, "GET /metrics/detailed?family=link HTTP/1.1\r\nHost: "+c.name+"\r\n\r\n", fmt.Sprint("HTTP/1.1 ", c.want))
-	}
-}
-
 // WEB 3.2: a cross-origin page cannot use a WebSocket to get what the API denies it.
 func TestConsoleHasNoWebsocketsForForeignPages(t *testing.T) {
 	v := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
@@ -173,22 +147,6 @@ func TestConsoleHasNoWebsocketsForForeignPages(t *testing.T) {
 		if (status == 403) != tt.refused {
 			t.Errorf("%+v: %d %s", tt, status, answer)
 		}
-	}
-}
-
-// WEB 3.2.
-func TestListenerRefusesWebPages(t *testing.T) {
-	const upgrade = "GET / HTTP/1.1\r\nHost: hub\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n" +
-		"Sec-WebSocket-Protocol: amqp\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
-	for _, c := range []struct{ setting, header, want string }{
-		{"no", "Origin: http://hub\r\n", "101"},
-		{"yes", "Origin: http://hub\r\n", "403"},
-		{"yes", "Origin: null\r\n", "403"},
-		{"yes", "", "101"},
-	} {
-		r := start(t, section("router", "mode: interior", "id: A")+
-			section("listener", "name: web", "host: 127.0.0.1", "port: 0", "role: inter-router", "http: yes", "refuseWebPages: "+c.setting))
-		wantAnswer(t, r.dialTo("web"), upgrade+c.header+"\r\n", "HTTP/1.1 "+c.want)
 	}
 }
 

@@ -20,22 +20,19 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 		Metrics:      e.Bool("metrics"),
 		Root:         e.Str("httpRootDir"),
 		NoWebsockets: p.websocketRefusal,
-		NoWebPages:   e.Bool("refuseWebPages"),
+		Pages:        s.pageRule(e, p, in),
+		Names:        nameRule(e, in.RequireAuth),
 		RequireTLS:   p.settings.RequireSSL,
 		ErrorLog:     log.New(httpErrorLog{s}, "", 0),
 	}
 	if in.TLS != nil {
 		o.Secure = in.Secure
 	}
-	o.MultiTenant = e.Bool("multiTenant")
-	c := s.newConsole(e, p.settings, in)
+	c := s.newConsole(&o.Pages, p.settings, in)
 	if e.Bool("console") {
 		o.Console = c
-		if s.opts.Development && e.OnLoopback() { // scrapers and proxies use any name for other routers
-			o.Rebound = c.Rebound
-		}
 	}
-	if o.MultiTenant || in.RequireAuth {
+	if e.Bool("multiTenant") || in.RequireAuth {
 		o.Authorizer = c
 	}
 	if e.Str("tokenIssuer") != "" {
@@ -46,6 +43,29 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 		c.Close() // first, or site.Close could wait for a request that is blocked in the console
 		site.Close()
 	}
+}
+
+// pageRule returns the settings of a listener that concern web pages.
+func (s *Server) pageRule(e *config.Entity, p listenerPlan, in *transport.Incoming) web.PageRule {
+	origins, _ := e.AllowedOrigins() // validated with the configuration
+	passwords, tokens := s.sasl.Accepts(p.settings)
+	return web.PageRule{Host: e.Str("host"), OnLoopback: e.OnLoopback(), ForRouters: e.IsForRouters(), Origins: origins,
+		Secrets: (passwords || tokens || in.Service != nil) && !s.takesAnyPassword(in)}
+}
+
+// nameRule returns which clients of a listener get the metrics with names (WEB 2.8).
+func nameRule(e *config.Entity, requiresLogin bool) web.NameRule {
+	switch {
+	case e.IsGiven("metrics") && !e.Bool("multiTenant"):
+		return web.NamesForAll
+	case e.IsForRouters():
+		return web.NamesForNone
+	case requiresLogin || e.Bool("multiTenant"):
+		return web.NamesForUsers
+	case e.OnLoopback():
+		return web.NamesForOwnHost
+	}
+	return web.NamesForAll
 }
 
 // httpErrorLog passes the error log of net/http, which reports handler faults and aborted requests, to the router's log.

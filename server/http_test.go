@@ -315,7 +315,7 @@ func (r *testServer) dialWebsocket(c *http.Client, listener, scheme string) (net
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	r.t.Cleanup(cancel)
 	ws, _, err := websocket.Dial(ctx, scheme+"://"+r.Addr(listener).String()+"/any?path", &websocket.DialOptions{
-		HTTPClient: c, Subprotocols: []string{"soap", "binary", "amqp"}, HTTPHeader: http.Header{"Origin": {"http://elsewhere"}}, CompressionMode: websocket.CompressionContextTakeover,
+		HTTPClient: c, Subprotocols: []string{"soap", "binary", "amqp"}, CompressionMode: websocket.CompressionContextTakeover,
 	})
 	if err != nil {
 		return nil, err

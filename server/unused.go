@@ -37,7 +37,7 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 	mayHoldStreams := role == "normal" || role == "route-container"
 	warn(e.Type.Name == "listener" && !mayHoldStreams && e.Bool("streamMessages"), "streamMessages", onRole)
 	warn(role != "inter-router" && role != "edge" && e.Bool("refuseCompression"), "refuseCompression", onRole)
-	warn(!isHTTP(e) && e.Bool("refuseWebPages"), "refuseWebPages", "without http: yes")
+	warn(!isHTTP(e) || !e.Bool("websockets"), "allowedOrigins", "on a listener without WebSockets: it needs http: yes")
 	if role == "broker" {
 		for _, attr := range notForBrokers {
 			warn(true, attr.name, "on a listener of role broker: "+attr.why)

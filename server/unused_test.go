@@ -152,7 +152,9 @@ var listenerCases = map[string]attributeCase{
 	},
 	"failoverUrls":      {value: "other:1", applied: func(x *socketTrial) bool { return x.announces("failover-server-list") }},
 	"proxyProtocolFrom": {value: "127.0.0.1", applied: (*socketTrial).refused},
-	"refuseWebPages":    {value: true, applied: (*socketTrial).refused}, // the trial's WebSocket has an Origin
+	"allowedOrigins": {value: "http://elsewhere", applied: func(x *socketTrial) bool {
+		return x.http && x.r.upgradeStatus(trialName, "Origin: http://elsewhere") == http.StatusSwitchingProtocols
+	}},
 	"refuseCompression": {value: true, applied: func(x *socketTrial) bool {
 		return (x.role == "inter-router" || x.role == "edge") && !x.open().OfferedCapabilities.HasSymbol("qd.deflate")
 	}},

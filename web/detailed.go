@@ -64,8 +64,9 @@ const maxDetailed = 20_000
 
 // serveDetailed serves /metrics/detailed?family=link&family=connection.
 func (s *Site) serveDetailed(w http.ResponseWriter, r *http.Request) {
-	if s.o.Rebound != nil && s.o.Rebound(r) {
-		http.Error(w, "detailed metrics of a development router must be requested by IP address or as localhost, not as "+r.Host, http.StatusForbidden)
+	if s.withholdsNames(r) {
+		http.Error(w, "detailed metrics need metrics: yes in the listener's section. Without it, a listener for routers serves none, "+
+			"and one on loopback serves them only by IP address or as localhost", http.StatusForbidden)
 		return
 	}
 	m := s.o.Monitor

@@ -185,6 +185,7 @@ func (m *Monitor) newMetrics(named bool) http.Handler {
 		for i := range statistics {
 			all = append(all, statistics[i].family(&stats))
 		}
+		all = append(all, toFamilies([]Sample{withheldSample(named)})...)
 		if named {
 			all = append(all, toFamilies(m.addresses.samples(m.router.Addresses(), m.router.Links()))...)
 			all = append(all, toFamilies(neighbourSamples(m.router.Connections(), maxEdges))...)

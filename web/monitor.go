@@ -25,7 +25,8 @@ type Monitor struct {
 
 	router    *router.Router
 	missing   func() []string
-	metrics   http.Handler
+	metrics   http.Handler // serves /metrics with names
+	totals    http.Handler // serves it without
 	scrapes   scrapeLimiter
 	timeout   time.Duration // coreTimeout, except in tests
 	parseSlot chan struct{} // semaphore, held while one connection's request header is parsed
@@ -36,7 +37,7 @@ type Monitor struct {
 // NewMonitor returns a monitor. missing lists the reasons why the router is not ready for clients, one per line.
 func NewMonitor(r *router.Router, missing func() []string) *Monitor {
 	m := &Monitor{router: r, missing: missing, timeout: coreTimeout, parseSlot: make(chan struct{}, 1)}
-	m.metrics = m.newMetrics(true)
+	m.metrics, m.totals = m.newMetrics(true), m.newMetrics(false)
 	return m
 }
 

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"qdrouter/internal/access"
 )
 
 // Limits on HTTP clients. A client within them holds a few kilobytes, and the accepting server limits the number of clients.
@@ -31,34 +29,20 @@ type Options struct {
 	Healthz, Metrics bool   // serve /healthz and /readyz; serve /metrics
 	Root             string // directory of static files; "" for none
 	NoWebsockets     string // the reason why websockets are disabled; "" if they are enabled
-	NoWebPages       bool   // refuse the websockets of browsers
+	Pages            PageRule
 	// Secure starts TLS with a client from which the bytes in seen have already been read. It is nil without TLS.
 	Secure     func(nc net.Conn, seen []byte) (*tls.Conn, error)
 	RequireTLS bool
 	ErrorLog   *log.Logger // receives the errors of net/http
 
-	Console Console // nil for none
+	Console http.Handler // serves /console/; nil for none
 
-	// Authorizer, if not nil, authorizes requests for detailed metrics, which name users, hosts and addresses.
+	// Names says who gets the metrics that name queues and addresses. NamesForUsers needs an Authorizer.
+	Names NameRule
+	// Authorizer, if not nil, authorizes requests for detailed metrics, which also name users and hosts.
 	Authorizer Authorizer
-	// Rebound, if not nil, reports whether a request for detailed metrics has a foreign host name.
-	Rebound func(*http.Request) bool
-	// MultiTenant limits /metrics to the router's totals, without the addresses and queues of any tenant.
-	MultiTenant bool
 	// ExtraHeaderBytes raises the limit on a request's header, for a listener that accepts tokens.
 	ExtraHeaderBytes int
-}
-
-// An Authorizer returns the management rights of a request's client. If it refuses the client, it writes the answer.
-type Authorizer interface {
-	Authorize(http.ResponseWriter, *http.Request) (may access.Permissions, ok bool)
-}
-
-// A Console serves /console/.
-type Console interface {
-	http.Handler
-	// Foreign reports whether a request is cross-origin, in which case it may not open a websocket (WEB 3.2).
-	Foreign(*http.Request) bool
 }
 
 // Browser returns the connection of a request that was passed to Options.Console.
@@ -66,7 +50,7 @@ func Browser(r *http.Request) net.Conn { return r.Context().Value(connKey{}).(*c
 
 // A Client holds the callbacks that notify a connection's owner.
 type Client struct {
-	Refused   func(error)    // the TLS handshake or protocol check failed; Ended follows
+	Refused   func(error)    // the TLS handshake or protocol check failed, or a web page was refused
 	Websocket func(net.Conn) // the connection was upgraded; the owner must serve it on another goroutine
 	Ended     func()         // the connection closed without being upgraded
 }
@@ -94,11 +78,7 @@ func New(o Options) *Site {
 		page("/readyz", http.HandlerFunc(o.Monitor.readyz))
 	}
 	if o.Metrics {
-		metrics := o.Monitor.metrics
-		if o.MultiTenant {
-			metrics = o.Monitor.newMetrics(false)
-		}
-		page("/metrics", metrics)
+		page("/metrics", http.HandlerFunc(s.serveMetrics))
 		pages.HandleFunc("/metrics/detailed", s.serveDetailed)
 	}
 	if o.Console != nil {

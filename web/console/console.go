@@ -2,6 +2,7 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -11,8 +12,6 @@ import (
 	"mime"
 	"net"
 	"net/http"
-	"net/netip"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -33,6 +32,10 @@ type Options struct {
 	// Browser returns the connection of a request.
 	Browser func(*http.Request) net.Conn
 
+	// IsOwnHost reports whether a request names this machine. A login without a secret needs that, because of DNS rebinding.
+	IsOwnHost   func(*http.Request) bool
+	AnyPassword bool // the router accepts any password, so a password is no secret
+
 	// MayChange reports whether the user of an open connection, identified by its container ID, may make management changes. It is
 	// used only if Permissions is nil.
 	MayChange func(container string) bool
@@ -40,8 +43,7 @@ type Options struct {
 	// the address space that its open names as the host.
 	Permissions func(container string) access.Permissions
 
-	Anonymous, Passwords bool   // the available login methods
-	Host                 string // the listener's host name, if it is bound by name
+	Anonymous, Passwords bool // the available login methods
 
 	// CheckLogin, if not nil, returns why a browser's connection must not carry a password or token, or nil.
 	CheckLogin func(browser net.Conn, isToken bool) error
@@ -131,32 +133,6 @@ func (c *Console) serveFile(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
 }
 
-// isOwnHost reports whether a request's Host is an IP address or a known name of this machine. This protects anonymous login
-// against DNS rebinding.
-func (c *Console) isOwnHost(r *http.Request) bool {
-	host := r.Host
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	host = strings.Trim(host, "[]")
-	if _, err := netip.ParseAddr(host); err == nil {
-		return true
-	}
-	name, _ := os.Hostname()
-	return strings.EqualFold(host, "localhost") || strings.EqualFold(host, name) || (c.o.Host != "" && strings.EqualFold(host, c.o.Host))
-}
-
-// Rebound reports whether an anonymous request names a host that is not this machine, as that of
-// a web page does after DNS rebinding.
-func (c *Console) Rebound(r *http.Request) bool { return c.o.Anonymous && !c.isOwnHost(r) }
-
-// Foreign reports whether a request is cross-origin. A websocket would give such a page the access that the API denies it.
-func (c *Console) Foreign(r *http.Request) bool {
-	origin := r.Header.Get("Origin")
-	_, host, _ := strings.Cut(origin, "://")
-	return origin != "" && (!strings.EqualFold(host, r.Host) || c.Rebound(r))
-}
-
 func writeJSON(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(value); err != nil {
@@ -180,7 +156,7 @@ func writeRouterError(w http.ResponseWriter, err error) {
 	case errors.Is(err, context.DeadlineExceeded):
 		writeError(w, http.StatusGatewayTimeout, "timed out waiting for a response")
 	default:
-		writeError(w, http.StatusBadGateway, err.Error())
+		writeError(w, http.StatusBadGateway, cmp.Or(conditionText(err), err.Error()))
 	}
 }
 
@@ -202,6 +178,10 @@ func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, one *sessio
 	seen, err := one.observer.latestView(r.Context(), known)
 	if hasPassed(one.expires) { // during the wait
 		writeError(w, http.StatusUnauthorized, tokenExpired)
+		return
+	}
+	if one.isDisconnected() {
+		writeError(w, http.StatusUnauthorized, "log in first")
 		return
 	}
 	if err != nil {

@@ -31,7 +31,7 @@ func cookieName(r *http.Request) string {
 
 func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	one := c.sessions.get(r)
-	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "tokens": c.o.Tokens, "anonymous": c.o.Anonymous && c.isOwnHost(r)}
+	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "tokens": c.o.Tokens, "anonymous": c.o.Anonymous && c.o.IsOwnHost(r)}
 	if one != nil {
 		said["user"], said["mayChange"], said["scope"] = one.user, one.may.Change, one.may.Scope.String()
 	} else if why := endReason(r); why != "" {
@@ -65,7 +65,7 @@ func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, fmt.Sprintf("the user name and password together may have at most %d bytes", maxCredentials))
 		return
 	}
-	if who.isAnonymous() && !c.isOwnHost(r) {
+	if (who.isAnonymous() || c.o.AnyPassword) && !c.o.IsOwnHost(r) {
 		writeError(w, http.StatusForbidden, "anonymous login requires the console to be opened by IP address or by the router's own host name, not as "+r.Host)
 		return
 	}
@@ -126,32 +126,6 @@ func localAgent(may access.Permissions) string {
 	return access.Agent
 }
 
-// Authorize authorizes a request outside the console that reveals management data. The client logs in with HTTP Basic or Bearer
-// authentication, its TLS certificate, or anonymously, as far as the listener allows. If the client is refused, Authorize has
-// written the response.
-func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.Permissions, ok bool) {
-	ctx, cancel := context.WithTimeout(r.Context(), loginTimeout)
-	defer cancel()
-	var conn *client.Conn
-	who, err := c.credentialsOf(r)
-	if err == nil {
-		conn, err = c.dial(ctx, r, who, "EXTERNAL", "ANONYMOUS")
-	}
-	if err != nil {
-		w.Header().Set("WWW-Authenticate", `Basic realm="qdrouter"`)
-		if c.o.Tokens {
-			w.Header().Add("WWW-Authenticate", `Bearer realm="qdrouter"`)
-		}
-		http.Error(w, "log in as a user of this listener: "+loginFailure(err, who), http.StatusUnauthorized)
-		return may, false
-	}
-	defer conn.Close()
-	if may, err = c.permissions(ctx, &exclusiveConn{conn: conn, agents: map[string]*client.Agent{}}); err != nil {
-		http.Error(w, err.Error(), http.StatusForbidden)
-	}
-	return may, err == nil
-}
-
 // loginFailure returns the message that a refused user sees.
 func loginFailure(err error, who credentials) string {
 	if errors.Is(err, bearer.ErrUnverifiable) {
@@ -194,7 +168,7 @@ func (c *Console) dial(ctx context.Context, r *http.Request, who credentials, wi
 	}
 	o.Connect = func(ctx context.Context) (net.Conn, error) { return c.o.Connect(ctx, browser) }
 	conn, err := client.Dial(ctx, o)
-	if err == nil && !who.isAnonymous() && conn.Anonymous() { // otherwise any user name would bypass the isOwnHost check
+	if err == nil && !who.isAnonymous() && conn.Anonymous() { // otherwise any user name would bypass the IsOwnHost check
 		conn.Close()
 		return nil, errors.New("this listener does not support password authentication")
 	}

@@ -18,7 +18,8 @@ const (
 	receiveTimeout = 5 * time.Second  // for receiving a test message
 )
 
-const readOnlyRefusal = "permission denied: this user has read-only management access"
+const readOnlyRefusal = "permission denied: this user has read-only management access. To change the router, browse or tap, " +
+	"a user must be among the listener's managers or, under a policy, in a group with a managementScope and without allowManagementChanges: no"
 
 // A session is a user who has logged in.
 type session struct {
@@ -44,6 +45,11 @@ func (s *session) close() {
 	s.taps.close() // before the connection, through which they delete the routers' taps
 	s.manage.close()
 	s.messages.close()
+}
+
+// isDisconnected reports whether the router has closed a connection of the session, as it does when the user is removed.
+func (s *session) isDisconnected() bool {
+	return s.manage.conn.Err() != nil || s.messages.conn.Err() != nil
 }
 
 // agentOf returns the address at which the user reaches a router's agent; "" is the console's own router.
@@ -112,11 +118,25 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 		writeError(w, http.StatusGatewayTimeout, "no credit or outcome from "+q.Address+": it has no receiver that accepts messages, or its queue is full or unavailable")
 		return
 	case err != nil:
-		writeRouterError(w, err)
+		writeLinkError(w, err, "publish to "+q.Address, "targets")
 		return
 	}
 	outcome, reason := outcomeOf(state)
 	writeJSON(w, map[string]any{"outcome": outcome, "reason": reason, "milliseconds": time.Since(began).Milliseconds()})
+}
+
+// writeLinkError answers a request whose link has failed. setting is the list of a policy group that would allow the action.
+func writeLinkError(w http.ResponseWriter, err error, action, setting string) {
+	m := toolCondition.FindStringSubmatch(err.Error())
+	if m == nil || m[1] != string(amqp.ErrCondUnauthorizedAccess) {
+		writeRouterError(w, err)
+		return
+	}
+	why := "The address must be among the " + setting + " of your policy group."
+	if m[2] != "" && !strings.Contains(m[2], "local policy") {
+		why = "The router's reason is: " + m[2] + "."
+	}
+	writeError(w, http.StatusForbidden, "You may not "+action+". "+why)
 }
 
 func outcomeOf(state amqp.Raw) (outcome, reason string) {
@@ -148,7 +168,7 @@ func (c *Console) receive(w http.ResponseWriter, r *http.Request, one *session) 
 	encoded, err := l.conn.Receive(ctx, one.relative(q.Address))
 	switch {
 	case err != nil:
-		writeRouterError(w, err)
+		writeLinkError(w, err, "consume from "+q.Address, "sources")
 	case encoded == nil:
 		writeJSON(w, nil)
 	default:

@@ -74,7 +74,7 @@ func (s *sessionTable) get(r *http.Request) *session {
 // expire ends the sessions that are idle, have lost a connection, or whose user's token has expired.
 func (s *sessionTable) expire() {
 	for token, one := range s.byToken {
-		if time.Since(one.lastUsed) > sessionIdle || hasPassed(one.expires) || one.manage.conn.Err() != nil || one.messages.conn.Err() != nil {
+		if time.Since(one.lastUsed) > sessionIdle || hasPassed(one.expires) || one.isDisconnected() {
 			s.drop(token)
 		}
 	}

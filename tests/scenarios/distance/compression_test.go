@@ -97,7 +97,7 @@ func TestCompressionIsNegotiated(t *testing.T) {
 		for _, mode := range []string{"edge", "interior"} {
 			Simulated(t, name+"/"+mode, func(t *Simulation) {
 				hub, site := Interior(t, "H", QueueSection("q")), NewRouter(t, "S", mode, nil)
-				port := hub.Listen(Attributes{"role": site.Role(), "http": c.websocket, "refuseCompression": c.refused, "refuseWebPages": c.websocket})
+				port := hub.Listen(Attributes{"role": site.Role(), "http": c.websocket, "refuseCompression": c.refused})
 				connector := Attributes{"role": site.Role(), "port": port, "compression": c.asks}
 				if c.websocket {
 					connector["websocketPath"] = "/"

@@ -1,0 +1,71 @@
+package broker
+
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// A durable or shared subscription with a client id belongs to a user, because any client can state
+// any client id (QUEUE 7.10). The owner is part of the definition, so it moves with the subscription
+// to followers, backups and other sites.
+
+// mayHaveOwner reports whether s is a subscription that clients find by their client id.
+func mayHaveOwner(s *queue.Subscription) bool {
+	return s.Client != "" && (s.Durable || s.Shared) && !s.Declared
+}
+
+func (s *subscription) owner() queuelink.Owner { return queuelink.Owner(s.n.q.Definition.Access.User) }
+
+// checkOwner returns why the client that attaches with a may not use, replace or end the
+// subscription, or nil.
+func (s *subscription) checkOwner(k *core, c *conn, a *amqp.Attach) *amqp.Error {
+	var stated queuelink.Subscriber
+	if _, forClient := c.brokerAddress(k, a); forClient {
+		stated = queuelink.ParseSubscriber(a.Properties)
+	} else if c.supervisor != nil {
+		stated.Listed = c.supervisor.ListsClientID()
+	}
+	if s.owner().Admits(queuelink.OwnerOf(c.userOf(k, a)), stated) {
+		return nil
+	}
+	own := &s.n.q.Definition.Subscription
+	return queuelink.ErrOtherOwner(own.Client, own.Name)
+}
+
+// ownerFor returns the owner of the subscription s that a user creates or attaches to. old is the
+// subscription that has its name so far, or nil.
+func ownerFor(s *queue.Subscription, old *node, user string) queuelink.Owner {
+	switch {
+	case !mayHaveOwner(s):
+		return ""
+	case old != nil && old.subscription.owner() != "":
+		return old.subscription.owner()
+	}
+	return queuelink.OwnerOf(user)
+}
+
+// setOwner proposes to give the subscription another owner.
+func (s *subscription) setOwner(k *core, owner queuelink.Owner) error {
+	d := *s.n.q.Definition
+	d.Access.User = string(owner)
+	_, err := s.n.update(k, d)
+	s.n.schedule(k)
+	return err
+}
+
+// SetSubscriptionUser gives a client's subscription to a user. Without a user, it goes to the next one
+// who attaches. Its consumers stay attached.
+func (b *Broker) SetSubscriptionUser(name, user string) error {
+	return b.executeOnQueue(name, func(k *core, n *node) error {
+		switch {
+		case !mayHaveOwner(&n.q.Definition.Subscription):
+			return fmt.Errorf("%q has no user: it is not a durable or shared subscription with a client id", name)
+		case n.role != queue.Live:
+			return fmt.Errorf("the subscription %q is live at another site: change its user there", name)
+		}
+		return n.subscription.setOwner(k, queuelink.OwnerOf(queuelink.User(user, "", "")))
+	})
+}
