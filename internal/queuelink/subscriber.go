@@ -5,7 +5,7 @@ import (
 )
 
 // A Subscriber is the link property with what a broker cannot know about the client of a
-// subscription (QUEUE 7.11, 7.12).
+// subscription (QUEUE 7.10 to 7.12).
 type Subscriber struct {
 	Since int64 // when the client attached, in Unix nanoseconds; 0 = the link takes no subscription over
 	Grant Grant
@@ -18,13 +18,17 @@ type Subscriber struct {
 	Stolen  bool // a later link has taken the subscription over, so this one neither creates nor replaces it
 
 	Instance string // tells apart the connections that have claimed one client id (QUEUE 10.1); "" = it has no claim
+
+	// Listed says that the clientIds of the client's policy group list its client id, so that it may use
+	// the subscriptions of other users. SponsorListed says the same of its restricted edge router's group.
+	Listed, SponsorListed bool
 }
 
 const propertySubscriber amqp.Symbol = "qd.subscriber"
 
 // AddTo returns link properties with s added, in place of any other.
 func (s Subscriber) AddTo(properties amqp.Raw) amqp.Raw {
-	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes, s.Stolen, s.Instance})
+	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes, s.Stolen, s.Instance, s.Listed, s.SponsorListed})
 }
 
 // WithoutSubscriber returns link properties without the [Subscriber] property.
@@ -37,7 +41,8 @@ func WithoutSubscriber(properties amqp.Raw) amqp.Raw {
 func ParseSubscriber(properties amqp.Raw) Subscriber {
 	f := propertyFields(properties, propertySubscriber)
 	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2)),
-		Copy: field[bool](f, 3), Resumes: field[bool](f, 4), Stolen: field[bool](f, 5), Instance: Identifier(field[string](f, 6))}
+		Copy: field[bool](f, 3), Resumes: field[bool](f, 4), Stolen: field[bool](f, 5), Instance: Identifier(field[string](f, 6)),
+		Listed: field[bool](f, 7), SponsorListed: field[bool](f, 8)}
 	if len(f) > 1 {
 		if grant, ok := f[1].(int64); ok && grant >= int64(Literal) && grant <= MaxWildcardBytes {
 			s.Grant = Grant(grant)

@@ -106,6 +106,9 @@ func (s *statement) confineSubscriber() {
 	if s.Trust.IsConfined() && who.Since != 0 {
 		who.Since, who.Sponsor = min(who.Since, s.now.UnixNano()), s.mark[:32]
 	}
+	if id := queuelink.ParseTopicClient(s.attach.Properties).Container; s.Trust.IsConfined() && s.attach.Role == amqp.RoleReceiver {
+		who.SponsorListed = id != "" && s.Rights.ClientIDs != nil && s.MayHoldClientID(id)
+	}
 	if who != stated {
 		s.attach.Properties = who.AddTo(s.attach.Properties)
 	}

@@ -18,6 +18,12 @@ func (who Principal) MayHoldClientID(id string) bool {
 	return r == nil || r.ClientIDs == nil || r.ClientIDs.HasText(id, who.User)
 }
 
+// ListsClientID reports whether the clientIds of a client's group list its container id. It may
+// then use that id's subscriptions, whichever user they belong to.
+func (who Principal) ListsClientID() bool {
+	return who.Rights != nil && who.Rights.ClientIDs != nil && who.MayHoldClientID(who.Container)
+}
+
 // checkClientID refuses a receiver that names a durable or shared subscription under a client id
 // that policy does not allow. routed means that a link route takes the link. A link route appends
 // the container id to the link's name, where the broker ignores it for a shared subscription, so
