@@ -201,6 +201,8 @@ var runtimeTypes = []EntityType{
 				Description: "time since the last delivery, in seconds"},
 			{Name: "slowedBy", Type: String, Wire: "string", Nullable: true, New: true,
 				Description: "the rate limit for which the peer has waited in the last 2 seconds, with its value and user group. Null if there is none"},
+			{Name: "restricted", Type: Boolean, Wire: "boolean", New: true,
+				Description: "whether the peer is an edge router whose addresses or management rights are limited by policy"},
 			{Name: "tokenSecondsLeft", Type: Integer, Wire: "long", Nullable: true, New: true,
 				Description: "time until the peer's token expires, in seconds. Null if it has not logged in with a token"},
 			{Name: "roundTripMicroseconds", Type: Integer, Wire: "long", Nullable: true, New: true,

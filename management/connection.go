@@ -35,6 +35,7 @@ var connectionColumns = columns[router.ConnectionInfo]{
 	"uptimeSeconds":       func(c *router.ConnectionInfo) any { return c.UptimeSeconds },
 	"enableProtocolTrace": func(c *router.ConnectionInfo) any { return c.Trace },
 	"slowedBy":            func(c *router.ConnectionInfo) any { return orNull(c.SlowedBy) },
+	"restricted":          func(c *router.ConnectionInfo) any { return c.Restricted },
 	"tokenSecondsLeft": func(c *router.ConnectionInfo) any {
 		if c.TokenExpires.IsZero() {
 			return nil

@@ -204,6 +204,7 @@ type ConnectionInfo struct {
 	Trace         bool
 	UptimeSeconds uint32
 	SlowedBy      string             // the rate limit for which the peer is waiting, or ""
+	Restricted    bool               // the peer is an edge router that policy limits
 	TokenExpires  time.Time          // when the peer's login token expires; zero without a token
 	Traffic       *ConnectionTraffic // recent throughput and delays; nil unless the peer is a router
 	ConnectionCounts
@@ -234,7 +235,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 			// Of an edge router's uplinks, only the one in use is active (EDGE 1.5).
 			Active: r.opts.Mode != Edge || c.opts.Role != RoleEdge || c == r.uplink.conn.Load(),
 
-			Closing: c.killed.Load(), Trace: c.trace.Load(), SlowedBy: slowedBy, TokenExpires: expires,
+			Closing: c.killed.Load(), Trace: c.trace.Load(), SlowedBy: slowedBy, TokenExpires: expires, Restricted: p.trust.IsConfined(),
 			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now, Traffic: c.traffic(),
 		})
 	}

@@ -174,7 +174,8 @@ func (cr *connReader) describeClients(l *tap.Line, m *message, legs []leg) (tena
 
 // tapClient describes the connection's client.
 func (c *Conn) tapClient() tap.Client {
-	return tap.Client{Router: c.r.opts.ID, Container: tap.Cut(c.remote.Load().container), User: tap.Cut(c.opts.User), Host: c.opts.Host}
+	p := c.remote.Load()
+	return tap.Client{Router: c.r.opts.ID, Container: tap.Cut(p.container), User: tap.Cut(c.opts.User), Host: c.opts.Host, Space: string(p.tenant)}
 }
 
 // endTapLines completes the lines of a span that has ended, and passes them to their taps.

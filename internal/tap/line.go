@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,6 +57,42 @@ type Client struct {
 	Container string `json:"container"`
 	User      string `json:"user,omitempty"`
 	Host      string `json:"host,omitempty"`
+	Space     string `json:"-"` // the address space of the client's tenant; "" = none
+}
+
+// Outsider stands for the container id of a client outside the address space of a tap's tenant.
+const Outsider = "(outsider)"
+
+// clients returns the sender and the consumers.
+func (l *Line) clients() (all []*Client) {
+	if l.Sender != nil {
+		all = append(all, l.Sender)
+	}
+	for i := range l.Consumers {
+		all = append(all, &l.Consumers[i])
+	}
+	return all
+}
+
+// Within returns the line as the tenant with an address space may see it: without the identity of any other client.
+func (l Line) Within(space string) Line {
+	if l.Consumers = slices.Clone(l.Consumers); l.Sender != nil { // the lines of several taps share both
+		l.Sender = new(*l.Sender)
+	}
+	for _, c := range l.clients() {
+		if c.Space != space {
+			*c = Client{Router: c.Router, Container: Outsider}
+		}
+	}
+	return l
+}
+
+// AttributeTo marks the clients of a line as those of the router that has reported it. A router
+// describes only its own clients, and so cannot be trusted about any other.
+func (l *Line) AttributeTo(router string) {
+	for _, c := range l.clients() {
+		c.Router = router
+	}
 }
 
 // Limits of a line. The sizes are in bytes.

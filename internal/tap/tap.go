@@ -21,12 +21,14 @@ const (
 	// Lease is the time after which a tap ends unless its client takes the lines.
 	Lease = 15 * time.Second
 
-	maxTaps        = 16 // at one router; half of them are reserved for operators
-	maxTapsPerUser = 4
-	maxLines       = 500  // lines that wait for the client
-	maxBegun       = 2000 // messages that are examined between two readings by the client
-	maxOpen        = 5000 // examined messages that have not ended
-	maxReplies     = 1000 // reply addresses in each of the two generations that a tap remembers
+	maxTaps          = 16 // at one router, beside those of tenants; half of them are reserved for operators
+	maxTapsPerTenant = 4
+	maxTenantTaps    = 32 // of all tenants together
+	maxTapsPerUser   = 4
+	maxLines         = 500  // lines that wait for the client
+	maxBegun         = 2000 // messages that are examined between two readings by the client
+	maxOpen          = 5000 // examined messages that have not ended
+	maxReplies       = 1000 // reply addresses in each of the two generations that a tap remembers
 )
 
 // The management operations of a tap's client, beside CREATE and DELETE.
@@ -65,6 +67,7 @@ func ParseOutcomes(list string) (outcomes []string, err error) {
 // An Owner is the client of a tap. Only an equal Owner may take its lines.
 type Owner struct {
 	User       string
+	Space      string // the address space of the client's tenant, within which taps are named and counted; "" = none
 	Connection uint64 // the client's connection; 0 if the client is at another router
 	IsOperator bool   // the client may watch every address
 }
@@ -168,10 +171,13 @@ func (s *Set) All() []*Tap {
 	return nil
 }
 
-// Find returns the tap of a name, or nil.
-func (s *Set) Find(name string) *Tap {
+// Identity returns the name of the tap after its tenant's address space.
+func (t *Tap) Identity() string { return t.Owner.Space + t.Name }
+
+// Find returns the tap that has a name within an address space, or nil.
+func (s *Set) Find(space, name string) *Tap {
 	all := s.All()
-	if i := slices.IndexFunc(all, func(t *Tap) bool { return t.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(all, func(t *Tap) bool { return t.Owner.Space == space && t.Name == name }); i >= 0 {
 		return all[i]
 	}
 	return nil
@@ -179,9 +185,10 @@ func (s *Set) Find(name string) *Tap {
 
 // The reasons why Open refuses a tap.
 var (
-	errNameInUse = errors.New("a tap of that name exists")
-	errUserLimit = fmt.Errorf("a user may have %d taps at a router", maxTapsPerUser)
-	errLimit     = fmt.Errorf("a router has at most %d taps, of which restricted users may have %d", maxTaps, maxTaps/2)
+	errNameInUse   = errors.New("a tap of that name exists")
+	errUserLimit   = fmt.Errorf("a user may have %d taps at a router", maxTapsPerUser)
+	errLimit       = fmt.Errorf("a router has at most %d taps, of which restricted users may have %d", maxTaps, maxTaps/2)
+	errTenantLimit = fmt.Errorf("a tenant may have %d taps at a router, and all tenants together %d", maxTapsPerTenant, maxTenantTaps)
 )
 
 // Open adds a tap, which ends with its lease. allows reports whether the owner may watch a full
@@ -189,8 +196,30 @@ var (
 func (s *Set) Open(name string, what Selection, owner Owner, allows func(name string) bool) (*Tap, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all, ofUser, restricted := s.All(), 0, 0
-	for _, t := range all {
+	if s.Find(owner.Space, name) != nil {
+		return nil, errNameInUse
+	}
+	if err := s.checkLimits(owner); err != nil {
+		return nil, err
+	}
+	t := &Tap{Selection: what, Name: name, Owner: owner, allows: allows}
+	t.lease = time.AfterFunc(Lease, func() { s.Close(t) })
+	all := append(slices.Clone(s.All()), t)
+	s.taps.Store(&all)
+	return t, nil
+}
+
+// checkLimits returns why an owner may have no further tap, or nil.
+func (s *Set) checkLimits(owner Owner) error {
+	var ofUser, ofSpace, restricted, ofTenants int
+	for _, t := range s.All() {
+		if t.Owner.Space != "" {
+			ofTenants++
+		}
+		if t.Owner.Space != owner.Space {
+			continue
+		}
+		ofSpace++
 		if t.Owner.User == owner.User && t.Owner.IsOperator == owner.IsOperator {
 			ofUser++
 		}
@@ -199,18 +228,14 @@ func (s *Set) Open(name string, what Selection, owner Owner, allows func(name st
 		}
 	}
 	switch {
-	case s.Find(name) != nil:
-		return nil, errNameInUse
 	case ofUser >= maxTapsPerUser:
-		return nil, errUserLimit
-	case len(all) >= maxTaps || (!owner.IsOperator && restricted >= maxTaps/2):
-		return nil, errLimit
+		return errUserLimit
+	case owner.Space != "" && (ofSpace >= maxTapsPerTenant || ofTenants >= maxTenantTaps):
+		return errTenantLimit
+	case ofSpace >= maxTaps || (!owner.IsOperator && restricted >= maxTaps/2):
+		return errLimit
 	}
-	t := &Tap{Selection: what, Name: name, Owner: owner, allows: allows}
-	t.lease = time.AfterFunc(Lease, func() { s.Close(t) })
-	all = append(slices.Clone(all), t)
-	s.taps.Store(&all)
-	return t, nil
+	return nil
 }
 
 // Close ends a tap, unless it has ended.

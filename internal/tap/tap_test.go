@@ -37,6 +37,31 @@ func TestTapsAreLimited(t *testing.T) {
 	}
 }
 
+func TestTapsAreCountedAndNamedPerTenant(t *testing.T) {
+	var s Set
+	for tenant := range maxTenantTaps/maxTapsPerTenant + 1 {
+		for i := range maxTapsPerTenant + 1 {
+			var want error
+			if i == maxTapsPerTenant || tenant == maxTenantTaps/maxTapsPerTenant {
+				want = errTenantLimit
+			}
+			if _, err := open(t, &s, fmt.Sprint(i), Selection{}, Owner{User: fmt.Sprint(i), Space: fmt.Sprint(tenant, "/")}); err != want {
+				t.Errorf("tap %d of tenant %d: %v, want %v", i, tenant, err, want)
+			}
+		}
+	}
+	if _, err := open(t, &s, "0", Selection{}, Owner{User: "ann"}); err != nil {
+		t.Errorf("a user without a tenant: %v", err)
+	}
+}
+
+func TestALineNamesOnlyClientsOfItsRouter(t *testing.T) {
+	l := Line{Sender: &Client{Router: "Hub"}, Consumers: []Client{{Router: "Other"}}}
+	if l.AttributeTo("Site"); l.Sender.Router != "Site" || l.Consumers[0].Router != "Site" {
+		t.Errorf("the clients are %+v and %+v, want both at Site", l.Sender, l.Consumers)
+	}
+}
+
 func TestLinesAreLimited(t *testing.T) {
 	tap, _ := open(t, new(Set), "t", Selection{Outcomes: []string{"rejected"}}, Owner{})
 	offer := func(count int, l Line) {

@@ -169,6 +169,8 @@ type routerView struct {
 	opts    Options
 	rates   *rates // nil without --watch
 	out     io.Writer
+
+	restrictedEdges []string // the connected edge routers that policy restricts; set by a survey
 }
 
 // with returns a view of the same router whose requests have one more application property.

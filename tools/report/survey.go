@@ -188,7 +188,7 @@ func (p *routerView) connectedEdges() (ids []string) {
 		return nil
 	}
 	// The filter always keeps the connections of routers. Filtering by $management drops nearly all others.
-	peers, err := p.with(relevance.Property, "$management").queryIfAllowed("connection", "role", "dir", "container")
+	peers, err := p.with(relevance.Property, "$management").queryIfAllowed("connection", "role", "dir", "container", "restricted")
 	if err != nil {
 		p.failure = err
 		return nil
@@ -196,6 +196,9 @@ func (p *routerView) connectedEdges() (ids []string) {
 	for c := range peers.all() {
 		if c.text("role") == "edge" && c.text("dir") == "in" {
 			ids = append(ids, c.text("container"))
+			if c.isTrue("restricted") {
+				p.restrictedEdges = append(p.restrictedEdges, c.text("container"))
+			}
 		}
 	}
 	return ids

@@ -72,12 +72,22 @@ func openFeed(ctx context.Context, open Open, agent string, req TapRequest, opts
 	if err != nil {
 		return nil, err
 	}
-	var routers []feed.Router
+	restricted := map[string]bool{}
 	for _, p := range network.routers {
-		routers = append(routers, feed.Router{ID: p.router, Agent: p.agent})
+		for _, id := range p.restrictedEdges {
+			restricted[id] = id != network.first.router
+		}
+	}
+	var routers []feed.Router
+	missing := network.unreachable
+	for _, p := range network.routers {
+		if p.edge && restricted[p.router] {
+			missing = append(missing, unreachableRouter{id: p.router, reason: feed.ErrRestricted.Error()})
+		} else {
+			routers = append(routers, feed.Router{ID: p.router, Agent: p.agent})
+		}
 	}
 	f, refusals := feed.Open(ctx, routers, req.Selection)
-	missing := network.unreachable
 	for i, err := range refusals {
 		if err != nil {
 			missing = append(missing, unreachableRouter{id: routers[i].ID, reason: err.Error()})

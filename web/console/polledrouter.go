@@ -46,6 +46,7 @@ type polledRouter struct {
 	links       []linkRow
 	hops        map[string]*hopRow    // keyed by the ID of the router at the other end
 	edges       []string              // IDs of the connected edge routers
+	restricted  []string              // those of edges that policy restricts
 	uplink      string                // for an edge router, the ID of its active interior router
 	trafficRate float64               // upper bound on application messages per second through this router
 	replyRate   float64               // messages per second to its clients' temporary addresses
@@ -175,7 +176,7 @@ func (s *polledRouter) updateRouter(t *client.Table) {
 }
 
 func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
-	s.clients, s.edges, s.uplink, s.hops = nil, nil, "", map[string]*hopRow{}
+	s.clients, s.edges, s.restricted, s.uplink, s.hops = nil, nil, nil, "", map[string]*hopRow{}
 	byID := map[string]*clientRow{}
 	forEachRecord(t, func(r record) {
 		c := &clientRow{
@@ -214,6 +215,9 @@ func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
 		}
 		if c.Role == "edge" && s.state.Mode != "edge" {
 			s.edges = append(s.edges, c.Container)
+			if r.value("restricted") == true {
+				s.restricted = append(s.restricted, c.Container)
+			}
 		} else if c.Role == "edge" && r.value("active") == true {
 			s.uplink = c.Container
 		}

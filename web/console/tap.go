@@ -140,7 +140,7 @@ func (s *session) openAgents(ctx context.Context) (routers []feed.Router, untapp
 	return routers, untapped
 }
 
-// routerStates returns for each known router why it cannot be reached, or nil.
+// routerStates returns for each known router why it cannot be tapped, or nil.
 func (o *observer) routerStates() map[string]error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -155,6 +155,11 @@ func (o *observer) routerStates() map[string]error {
 			states[id] = fmt.Errorf("it is not responding: %s", r.pollError)
 		default:
 			states[id] = nil
+		}
+	}
+	for _, r := range o.routers {
+		for _, id := range r.restricted {
+			states[id] = feed.ErrRestricted
 		}
 	}
 	states[o.self] = nil

@@ -64,6 +64,9 @@ var entityType = config.LongName(tap.EntityType)
 // ErrUnsupported is the reason why a router of Qpid Dispatch has no tap.
 var ErrUnsupported = errors.New("it runs Qpid Dispatch, which has no taps")
 
+// ErrRestricted is the reason why a tap leaves out an edge router that policy restricts.
+var ErrRestricted = errors.New("policy restricts it, and a tap would tell it the address and your user name. To tap it, select it with qdstat --edge-router")
+
 // Open starts a feed, and returns for each router why it is not tapped, or nil. The feed ends with
 // ctx, but the caller must still close it.
 func Open(ctx context.Context, routers []Router, what tap.Selection) (f *Feed, refusals []error) {
@@ -183,6 +186,9 @@ func (f *Feed) take(ctx context.Context, r Router) (lines []tap.Line, skipped ui
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("its reply is invalid: %w", err)
+	}
+	for i := range lines {
+		lines[i].AttributeTo(r.ID)
 	}
 	return lines, reply.Skipped, nil
 }

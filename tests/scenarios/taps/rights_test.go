@@ -92,6 +92,46 @@ func TestTenantSeesOnlyItsOwnMessages(t *testing.T) {
 	})
 }
 
+func TestTenantsTapNamesNoOutsider(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, ports := startGuarded(t)
+		what := tap.Selection{Address: "acme/jobs"}
+		tenants, operators := t.Tap(ports["tenant"], what, TapOptions{}), t.Tap(hub.Clients, what, TapOptions{})
+		own, outside := DialAs(t, ports["tenant"], "till").Session(), DialAs(t, hub.Clients, "backend").Session()
+		r := outside.Receiver("acme/jobs")
+		r.Grant(1)
+		deliver(own.Sender(Named, "jobs"), r, Text("out"), amqp.StateAccepted)
+		r.Detach()
+		r = own.Receiver("jobs")
+		r.Grant(1)
+		deliver(outside.Sender(Named, "acme/jobs"), r, Text("in"), amqp.StateAccepted)
+		tenants.Expect(`from=till@H  to=\(outsider\)@H`, `from=\(outsider\)@H  to=till@H`)
+		operators.Expect(`from=till@H  to=backend@H`, `from=backend@H  to=till@H`)
+	})
+}
+
+func TestRestrictedSiteIsTappedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, port := RestrictingHub(t)
+		site := Edge(t, "E")
+		site.ConnectTo(port)
+		Start(hub, site, Edge(t, "F").Join(hub))
+		time.Sleep(3 * time.Second)
+		notes := t.Tap(hub.Clients, tap.Selection{Address: "payroll"}, TapOptions{}).Notes()
+		if !strings.Contains(notes, "Router E is not tapped: policy restricts it") || !strings.Contains(notes, "at 2 of 3 routers") {
+			t.Errorf("the notes are %q, want only E to be left out", notes)
+		}
+		if taps := site.Query(t, "tap", "address"); len(taps) > 0 {
+			t.Errorf("the site has the taps %v", taps)
+		}
+		if notes := t.Tap(site.Clients, tap.Selection{Address: "site/a"}, TapOptions{}).Notes(); !strings.Contains(notes, "Tapping") {
+			t.Errorf("at the site itself: %q", notes)
+		}
+	})
+}
+
 func TestOnlyItsClientReadsATap(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
