@@ -2,18 +2,36 @@ package relevance
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 // A Normal is a name in lower case, with one kind of separator and none at its ends.
 type Normal string
 
 // Normalize returns the form in which a name is compared with others.
-func Normalize(name string) Normal {
-	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
-	return Normal(strings.Join(words, "/"))
+func Normalize(name string) Normal { return Normal(normalEnd(name, math.MaxInt)) }
+
+// normalEnd returns the normalized name or, if that is longer, an end of it that has at least size bytes.
+func normalEnd(name string, size int) string {
+	reversed, bytes, separated := make([]rune, 0, 64), 0, false
+	for name != "" && bytes < size {
+		r, width := utf8.DecodeLastRuneInString(name)
+		name, r = name[:len(name)-width], unicode.ToLower(r)
+		if !unicode.IsLetter(r) && !unicode.IsDigit(r) {
+			separated = bytes > 0
+			continue
+		}
+		if separated {
+			reversed, bytes, separated = append(reversed, '/'), bytes+1, false
+		}
+		reversed, bytes = append(reversed, r), bytes+utf8.RuneLen(r)
+	}
+	slices.Reverse(reversed)
+	return string(reversed)
 }
 
 // A Match is a name that a user may have meant in place of another. The zero value stands for any name that is not similar.
@@ -22,9 +40,10 @@ type Match struct {
 	score int
 }
 
-// Match rates name as a replacement for n.
+// Match rates name as a replacement for n. A name that is more than a character longer than n is similar only
+// if it ends with n, so the rest of it is not examined.
 func (n Normal) Match(name string) Match {
-	if score := similarity(string(n), string(Normalize(name))); score > 0 {
+	if score := similarity(string(n), normalEnd(name, len(n)+utf8.UTFMax+1)); score > 0 {
 		return Match{name, score}
 	}
 	return Match{}
@@ -63,8 +82,8 @@ func addsPrefix(long, short string) bool {
 // isTypo reports whether one inserted, deleted or replaced character, or one swap of neighbours, turns a into b. Short names and
 // names that differ in a digit are usually siblings, not mistakes.
 func isTypo(a, b string) bool {
-	const minLength, maxRuneBytes = 4, 4
-	if min(len(a), len(b)) < minLength || max(len(a)-len(b), len(b)-len(a)) > maxRuneBytes {
+	const minLength = 4
+	if min(len(a), len(b)) < minLength || max(len(a)-len(b), len(b)-len(a)) > utf8.UTFMax {
 		return false
 	}
 	x, y := []rune(a), []rune(b)
