@@ -48,25 +48,34 @@ func (c *conn) admitToLog(n *node, a *amqp.Attach, forClient bool) (*logPeer, *a
 	return p, p.authorize(n)
 }
 
+// anyPeer is the bridgeUser of a source whose bridge has no identity, as behind autolinks.
+const anyPeer = "*"
+
 // authorize returns an error unless the peer matches the bridgeUser or bridgeRouter of the source
-// n. A source without them admits any peer.
+// n. A source without them admits the broker of any router. A broker without a router cannot
+// identify its peers, and then admits all.
 func (p *logPeer) authorize(n *node) *amqp.Error {
 	switch access := n.q.Definition.Access; {
-	case access == queue.Access{}:
+	case access == queue.Access{} && (p.Broker != "" || p.conn.b.opts.Router == ""):
 		return nil
 	case p.Broker != "" && access.Routers != "" && slices.Contains(strings.Split(access.Routers, ","), p.Router):
 		return nil
-	case p.User != "" && p.User == access.User:
+	case access.User == anyPeer || (p.User != "" && p.User == access.User):
 		return nil
 	}
 	return errNotTheBridge(n, p.String()+", which its bridgeRouter and bridgeUser do not name")
+}
+
+// namesBridge reports whether the settings of a source single out its bridge.
+func namesBridge(access queue.Access) bool {
+	return access != queue.Access{} && access.User != anyPeer && access.User != "anonymous"
 }
 
 // authorizeHandover returns an error if the peer, which has passed authorize, may not request that
 // queues be handed over to their replicas. If the source does not name its bridge, only the peer
 // that is receiving its events may. A broker without a router allows any peer.
 func (p *logPeer) authorizeHandover(k *core, n *node) *amqp.Error {
-	if n.q.Definition.Access != (queue.Access{}) || k.opts.Router == "" {
+	if namesBridge(n.q.Definition.Access) || k.opts.Router == "" {
 		return nil
 	}
 	for l := range n.receivers {

@@ -41,15 +41,6 @@ func SourceDefinition(e, broker *Entity) (*queue.Definition, error) {
 	return d, nil
 }
 
-// OpenSourceWarning returns a warning if a replicationSource lets any client act as its bridge, or "".
-func OpenSourceWarning(d *queue.Definition) string {
-	if d.Access.User != "anonymous" && d.Access != (queue.Access{}) {
-		return ""
-	}
-	return "any client that reaches this address can read the replicated messages and, while the bridge is disconnected, consume the events " +
-		"and demote the queues: set bridgeUser to the user that the other site authenticates as or, in one network, bridgeRouter to its router's id"
-}
-
 // BridgeDefinition returns the definition under which a broker stores a replicationBridge, alongside its queues.
 func BridgeDefinition(e, broker *Entity) *queue.Definition {
 	return &queue.Definition{Name: e.Str("name"), Durable: broker.HasStore(), Role: queue.Bridging, Bridge: queue.Bridge{

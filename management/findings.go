@@ -21,7 +21,6 @@ const (
 	sectionNotRemoved = "not removed"
 	notInFile         = "not in the file"
 	notKept           = "not kept"
-	openSource        = "open"
 	keptSettings      = "keeps its settings"
 	noWaypoint        = "waypoint"
 	noRoutes          = "link routes"

@@ -370,7 +370,7 @@ func (a *Agent) recordChanges(plans reloadPlans, done []change, partial, failed 
 
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.
 func (a *Agent) reportApplied(r *Reload, c change, notApplied string) {
-	a.findings.resolve(c.key, notInFile, openSource, noRoutes)
+	a.findings.resolve(c.key, notInFile, noRoutes)
 	if notApplied == "" {
 		r.addDone(c)
 		return

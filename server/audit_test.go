@@ -29,7 +29,7 @@ func TestPartialMoveIsAudited(t *testing.T) {
 
 func TestPartialPromotionIsAudited(t *testing.T) {
 	t.Parallel()
-	a := start(t, listenerL+section("replicationSource", "name: events")+replicatedOrders+strings.Replace(replicatedOrders, "orders", "dropped", 1))
+	a := start(t, listenerL+section("replicationSource", "name: events", "bridgeUser: anonymous")+replicatedOrders+strings.Replace(replicatedOrders, "orders", "dropped", 1))
 	b := start(t, bridgeOverConnector(a, "l"))
 	b.awaitReplica(broker.ReplicaFollowing, 0)
 	eventually(t, "the second replica", func() bool { return b.storedQueue("dropped").Replica == broker.ReplicaFollowing })

@@ -47,10 +47,5 @@ func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 		}
 	}
 	remarks = append(remarks, cfg.DiscardLoops()...)
-	for _, e := range cfg.Of("replicationSource") {
-		if d, err := config.SourceDefinition(e, brokers[e.Str("broker")]); err == nil && config.OpenSourceWarning(d) != "" {
-			warn(e, "name", "%s", config.OpenSourceWarning(d))
-		}
-	}
 	return remarks
 }

@@ -484,7 +484,7 @@ func TestBrokerWithUnstoredDurableSubscriptionIsNotDeleted(t *testing.T) {
 
 func TestPromotionDoesNotRestoreEndedSubscription(t *testing.T) {
 	t.Parallel()
-	a := start(t, section("router", "id: A")+listenerL+section("replicationSource", "name: events")+section("topic", "name: news", "generateQueueEvents: 2"))
+	a := start(t, section("router", "id: A")+listenerL+section("replicationSource", "name: events", "bridgeUser: anonymous")+section("topic", "name: news", "generateQueueEvents: 2"))
 	b := start(t, bridgeOverConnector(a, "l"))
 	c := newTopicClient(t, a, "l", "app")
 	ended := c.subscribe("news", durableSubscription("ended"))

@@ -135,7 +135,7 @@ func TestClustersFollowClusters(t *testing.T) {
 	}
 	atSource := func(i, members int) string {
 		return strings.Replace(testnet.MemberSections(t, sources[:members]), "members:", "announce: sites\n    members:", 1) +
-			"replicationSource {\n    name: events\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n" +
+			"replicationSource {\n    name: events\n    bridgeUser: anonymous\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n" +
 			fmt.Sprintf("listener {\n    name: sites\n    host: 127.0.0.1\n    port: %d\n}\n", ports[i])
 	}
 	atBackup := func(members int) string {
@@ -410,7 +410,7 @@ func TestSitesJoinedByAutoLinks(t *testing.T) {
 	t.Parallel()
 	const events = "address {\n    prefix: events\n    waypoint: yes\n}\n"
 	n := testnet.New(t, "B-X X-A", testnet.Options{Conf: events, PerRouter: map[string]string{
-		"A": "broker {\n    name: sa\n}\nreplicationSource {\n    name: events\n    linkRoute: no\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n" +
+		"A": "broker {\n    name: sa\n}\nreplicationSource {\n    name: events\n    linkRoute: no\n    bridgeUser: *\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n" +
 			autoLinkTo("events", "out", 0, "sa") + autoLinkTo("events", "in", 1, "sa"),
 		"B": "broker {\n    name: sb\n}\nreplicationBridge {\n    name: from-a\n    source: events\n}\n",
 	}})
@@ -449,7 +449,7 @@ func autoLinkTo(address, direction string, phase int, container string) string {
 // A bridge with a wrong source name starts working after the corrected file is reloaded.
 func TestBridgeFollowsReload(t *testing.T) {
 	t.Parallel()
-	a := rig.StartText(t, "router {\n    id: A\n}\nbroker {\n    name: sa\n}\nreplicationSource {\n    name: events\n}\n"+rig.ListenerSection("clients", "normal"))
+	a := rig.StartText(t, "router {\n    id: A\n}\nbroker {\n    name: sa\n}\nreplicationSource {\n    name: events\n    bridgeUser: anonymous\n}\n"+rig.ListenerSection("clients", "normal"))
 	file := filepath.Join(t.TempDir(), "qdrouterd.conf")
 	write := func(source string) {
 		text := "router {\n    id: B\n}\nbroker {\n    name: sb\n}\n" + rig.ListenerSection("clients", "normal") +
