@@ -151,6 +151,7 @@ func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscr
 			if n.onDemand != nil {
 				user = n.onDemand.User()
 			}
+			user = n.subscription.owner().QuotaUser(user) // a copy belongs to the user who is charged for it
 			grant := queuelink.Literal
 			if s.Wildcard {
 				grant = queuelink.Grant(s.Within)

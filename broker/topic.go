@@ -41,6 +41,7 @@ type topic struct {
 	retryAt         int64  // the tick before which a message that waits for memory is not tried again
 
 	nextMissLog, nextShortageLog int64 // core.elapsed from which a missed message, or a lack of memory, is logged again
+	nextOwnerLog                 int64 // the same for a client that asks for another user's subscription
 }
 
 // topicIndex finds a broker's topics and subscriptions.
@@ -146,7 +147,7 @@ func (t *topic) updateSubscriptions(k *core, d *queue.Definition) (done bool, er
 		s.schedule(k)
 		was := s.q.Definition
 		next := d.ForSubscription(was.Name, was.Subscription)
-		next.Forward = was.Forward
+		next.Forward, next.Access = was.Forward, was.Access
 		next.Durable = was.Durable
 		if done, err := s.update(k, next); !done || err != nil {
 			return done, err

@@ -20,7 +20,7 @@ func mayHaveOwner(s *queue.Subscription) bool {
 func (s *subscription) owner() queuelink.Owner { return queuelink.Owner(s.n.q.Definition.Access.User) }
 
 // checkOwner returns why the client that attaches with a may not use, replace or end the
-// subscription, or nil.
+// subscription, or nil. It logs one refusal a minute for each topic.
 func (s *subscription) checkOwner(k *core, c *conn, a *amqp.Attach) *amqp.Error {
 	var stated queuelink.Subscriber
 	if _, forClient := c.brokerAddress(k, a); forClient {
@@ -28,8 +28,14 @@ func (s *subscription) checkOwner(k *core, c *conn, a *amqp.Attach) *amqp.Error 
 	} else if c.supervisor != nil {
 		stated.Listed = c.supervisor.ListsClientID()
 	}
-	if s.owner().Admits(queuelink.OwnerOf(c.userOf(k, a)), stated) {
+	user := c.userOf(k, a)
+	if s.owner().Admits(queuelink.OwnerOf(user), stated) {
 		return nil
+	}
+	if t := s.topic; k.elapsed >= t.nextOwnerLog {
+		t.nextOwnerLog = k.elapsed + 60_000
+		k.opts.Logf("the subscription %q belongs to %q, so %s is refused: to allow that, update the subscription's user, or list its client id in clientIds",
+			s.n.q.Definition.Name, s.owner(), user)
 	}
 	own := &s.n.q.Definition.Subscription
 	return queuelink.ErrOtherOwner(own.Client, own.Name)

@@ -100,6 +100,12 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 	}
 	old, grant := k.topics.named[keyOf(&s)], c.grantFor(k, a, s.Topic)
 	stated := queuelink.ParseSubscriber(a.Properties)
+	if old != nil {
+		if e := old.subscription.checkOwner(k, c, a); e != nil {
+			return nil, e
+		}
+	}
+	owner := ownerFor(&s, old, who.user)
 	if stated.Stolen && (old == nil || !old.subscription.isRequested(&s)) {
 		return nil, queuelink.ErrTakenOver
 	}
@@ -125,6 +131,9 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 			if old.subscription.createdBy != client.Attempt {
 				old.subscription.createdBy = ""
 			}
+			if owner != old.subscription.owner() && !old.storeFailed(k) {
+				_ = old.subscription.setOwner(k, owner) // the definition is valid otherwise
+			}
 			return old, nil
 		}
 		if e := old.subscription.checkReplacement(&s); e != nil {
@@ -141,6 +150,7 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 		return nil, e
 	}
 	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)
+	d.Access.User = string(owner)
 	if old != nil {
 		if e := old.subscription.admitSuccessor(k, &d, creator.User()); e != nil {
 			return nil, e
@@ -308,6 +318,12 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		return k.errSubscriptionGone(client.Name)
 	case client.Action == queuelink.Withdraw && (client.Attempt == "" || client.Attempt != n.subscription.createdBy):
 		return errNoSubscription(client.Name)
+	case !a.Source.Capabilities.HasSymbol(queuelink.Inspect) || client.Action != queuelink.Find:
+		if e := n.subscription.checkOwner(k, s.c, a); e != nil {
+			return e
+		}
+	}
+	switch {
 	case client.Action == queuelink.Find:
 		if topic != queuelink.AnyTopic && !a.Source.Capabilities.HasSymbol(queuelink.Inspect) {
 			if e := n.subscription.checkSuccessor(k, client, a.Source, topic, s.c.claimantOf(k, el, a)); e != nil {

@@ -46,7 +46,7 @@ type brokerAnswer struct {
 }
 
 func (a brokerAnswer) failedWith(err *amqp.Error) bool {
-	return a.err != nil && a.err.Condition == err.Condition
+	return a.err != nil && a.err.Condition == err.Condition && !queuelink.IsOtherOwner(a.err) // which has the condition of a denial by policy
 }
 
 type brokerAnswers map[queuelink.Host]brokerAnswer
@@ -141,7 +141,7 @@ func (answers brokerAnswers) failure() (err *amqp.Error) {
 // refusesReplacement reports whether a broker has refused to end or replace a subscription. err may
 // be nil.
 func refusesReplacement(err *amqp.Error) bool {
-	return err != nil && (queuelink.IsInUse(err) || err.Condition == amqp.ErrCondNotAllowed || err.Condition == amqp.ErrCondInvalidField)
+	return err != nil && (queuelink.IsInUse(err) || queuelink.IsOtherOwner(err) || err.Condition == amqp.ErrCondNotAllowed || err.Condition == amqp.ErrCondInvalidField)
 }
 
 // sameTopic returns the argument of askBrokers for one topic at several hosts.

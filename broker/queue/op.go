@@ -175,7 +175,7 @@ type Definition struct {
 	Events Events `json:",omitempty"` // the changes that are replicated
 	Feed   Feed   `json:",omitzero"`
 	Bridge Bridge `json:",omitzero"`           // a replication bridge's settings; only for the role Bridging
-	Access Access `json:",omitzero" since:"2"` // which remote site may read the replication log; only for the role Log
+	Access Access `json:",omitzero" since:"2"` // who may read a replication log or a client's subscription
 
 	// Missing and Until bound the sequence numbers [Missing, Until) that a sync, a copy of the
 	// queue's contents from the source site, has yet to bring; both 0 = none. A replica that was

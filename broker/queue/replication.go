@@ -53,10 +53,11 @@ type Bridge struct {
 	Run       uint32 // the id of the source process that wrote the last applied event; 0 = unknown
 }
 
-// Access restricts which remote site may read a replication log, by the user and the routers of
-// that site's bridge. With the zero value, any peer may.
+// Access restricts who may read a queue. For a replication log, it names the user and the routers of
+// the remote site's bridge; with the zero value, the broker of any router may read the log. For a
+// client's subscription, it names the owner. Releases up to 0.5.0 preserve and ignore it there.
 type Access struct {
-	User    string // the user that the bridge's connector authenticates as
+	User    string // the user that the bridge's connector authenticates as, or a subscription's queuelink.Owner
 	Routers string // ids of the routers whose brokers may host the bridge, separated by commas
 }
 

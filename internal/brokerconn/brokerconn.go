@@ -52,6 +52,8 @@ type Supervisor interface {
 	// WildcardGrant returns what the policy of an admitted client permits for a wildcard
 	// subscription. name includes the tenant's prefix.
 	WildcardGrant(name string) queuelink.Grant
+	// ListsClientID reports whether the policy of an admitted client lists its container id.
+	ListsClientID() bool
 	// AttachDeclared applies policy to a link that the guard has allowed, and whose address is a
 	// declared subscription.
 	AttachDeclared(*amqp.Attach) *amqp.Error

@@ -20,7 +20,7 @@ type Owner string
 func OwnerOf(user string) Owner {
 	var sponsor string
 	if vouched := Vouched(user); vouched != user {
-		sponsor = vouched
+		sponsor, _, _ = strings.Cut(vouched, " of ")
 		user = user[:strings.LastIndex(user, sponsor)]
 	}
 	if !strings.HasPrefix(user, `user "`) {
@@ -76,9 +76,17 @@ func (o Owner) String() string {
 	return name + sponsor
 }
 
+// otherOwnerText is part of the protocol, because routers recognize the refusal by it.
+const otherOwnerText = "the subscription belongs to another user"
+
 // ErrOtherOwner refuses a client that asks for another user's subscription. It does not name that user.
 func ErrOtherOwner(clientID, name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
-		"the subscription %q of the client id %q belongs to another user: use another client id, or have an operator "+
-			"update the subscription's attribute user, or list the client id in the clientIds of your policy group", name, clientID)}
+		"%s: use another client id than %q, list it in the clientIds of your policy group, or have an operator update the user of the subscription %q",
+		otherOwnerText, clientID, name)}
+}
+
+// IsOtherOwner reports whether a broker's error is that of [ErrOtherOwner].
+func IsOtherOwner(e *amqp.Error) bool {
+	return e.Condition == amqp.ErrCondUnauthorizedAccess && strings.HasPrefix(e.Description, otherOwnerText)
 }

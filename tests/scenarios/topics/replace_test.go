@@ -282,6 +282,7 @@ func TestRefusedSelectorChangeKeepsEveryShard(t *testing.T) {
 			before := a.Agent(t).Subscriptions("news", "msgDepth", "selector")
 			if tc.refusal == amqp.ErrCondResourceLocked {
 				LoginAs(t, direct, "alice", "app").Session().Receiver("news", append(tc.consumer, DurableSubscriber("sub"))...).ExpectAttached()
+				updateAt(t, b, "subscription", "news/$sub/app/sub", Attributes{"user": ""}) // or its owner would be the reason
 			} else {
 				b.Connect(t).Receiver("atB", Subscriber).ExpectAttached()
 				b.Process.(*SimProcess).Broker("broker").SetLimits(broker.Limits{Queues: 1})

@@ -26,6 +26,8 @@ func TestReconnectedSubscriberTakesOver(t *testing.T) {
 		old := subscribe(atAccess, "alice")
 		host.Publish("news", "unsettled")
 		old.Fetch("unsettled")
+		subscribe(atHost, "bob").ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "belongs to another user")
+		updateAt(t, host, "subscription", "news/$sub/billing/invoices", Attributes{"user": ""})
 		subscribe(atHost, "bob").ExpectRefusalWith(amqp.ErrCondResourceLocked, "active consumer")
 
 		old.Conn.FallSilent()
