@@ -43,6 +43,7 @@ data:
         port: 8080
         http: yes
         websockets: no
+        metrics: yes
         authenticatePeer: yes
         policyVhost: clients
     }
@@ -73,7 +74,8 @@ data:
                 "sources": "*",
                 "targets": "*",
                 "allowDynamicSource": true,
-                "allowAnonymousSender": true
+                "allowAnonymousSender": true,
+                "managementScope": "network"
             }
         }
     }
@@ -87,6 +89,21 @@ spec:
   selector: {app.kubernetes.io/name: qdrouter}
   ports:
     - {name: amqp, port: 5672, targetPort: amqp}
+---
+# Clients need no login, so only the pods of this namespace may reach their port. To admit others, add them to the first rule.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: qdrouter
+  labels: {app.kubernetes.io/name: qdrouter}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: qdrouter}
+  policyTypes: [Ingress]
+  ingress:
+    - from: [{podSelector: {}}]
+      ports: [{port: 5672}]
+    - ports: [{port: 8080}]
 ---
 apiVersion: apps/v1
 kind: Deployment

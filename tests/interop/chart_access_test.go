@@ -29,7 +29,9 @@ func TestChartRefusesIneffectiveAccessValues(t *testing.T) {
 		extraVhost("operators", ""):                                       "choose another hostname",
 		extraVhost("clients", "") + "groups: {$default: {sources: a}}":    "keep one of them",
 		"extraConfig: 'vhost { hostname: clients }'":                      "need a managementScope",
-		"extraConfig: 'policy { maxConnections: 5 }'":                     "needs enableVhostPolicy",
+		"extraConfig: 'policy { enableVhostPolicy: no }'":                 "cannot turn enableVhostPolicy off",
+		"saslMechanisms: PLAIN":                                           "needs users.secretName",
+		"tls: {plaintext: false}":                                         "needs tls.secretName",
 		"groups: {apps: {users: app}}":                                    "groups.apps needs users.secretName",
 		"groups: {$default: {sorces: a}}":                                 "sorces",
 		"tokenIssuer: {issuer: x}":                                        "audience",
@@ -47,6 +49,7 @@ func TestChartRefusesIneffectiveAccessValues(t *testing.T) {
 
 func TestChartAccessValues(t *testing.T) {
 	t.Parallel()
+	const behindProxy = "{users: {secretName: u}, saslMechanisms: PLAIN, console: {enabled: true, expose: true}, groups: {a: {users: a}}}"
 	const odd = "{a #\"b\\\n}\nlistener {"
 	for _, tt := range []struct{ values, entity, attribute, want string }{
 		{extraVhost("clients", "policy { enableVhostPolicy: yes }"), "vhost clients", "groups", "sources:orders"},
@@ -62,7 +65,12 @@ func TestChartAccessValues(t *testing.T) {
 		{"tokenIssuer: {issuer: 'https://a', audience: [b, 'c#']}", "tokenIssuer tokens", "audience", "b,c#"},
 		{"tokenIssuer: {issuer: 'https://a', audience: b, issuerAliases: [c, d]}", "tokenIssuer tokens", "issuerAliases", "c d"},
 		{"console: {enabled: true}", "listener console", "host", "127.0.0.1"},
-		{"tls: {secretName: t}", "sslProfile clients-tls", "protocols", "TLSv1.2 TLSv1.3"},
+		{"{}", "listener monitor", "metrics", "true"},
+		{"{}", "vhost operators", "groups", "managementScope:network"},
+		{"{replicas: 2}", "listener routers", "managers", "*"},
+		{"users: {secretName: u}", "vhost clients", "groups", "allowUserIdProxy:false"},
+		{behindProxy, "listener clients", "saslMechanisms", "PLAIN"},
+		{behindProxy, "listener console", "saslMechanisms", "PLAIN"},
 		{"tls: {secretName: t, protocols: TLSv1.3}", "sslProfile clients-tls", "protocols", "TLSv1.3"},
 	} {
 		all, err := renderChart(t, tt.values)
@@ -80,6 +88,45 @@ func TestChartAccessValues(t *testing.T) {
 		if err != nil || !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %s of %s is %q, want %q; error %v", tt.values, tt.attribute, tt.entity, got, tt.want, err)
 		}
+	}
+}
+
+// peersByPort returns the peers that a NetworkPolicy admits to each port.
+func peersByPort(policy manifest) string {
+	peers := map[int][]any{}
+	for _, rule := range policy.Spec.Ingress {
+		for _, p := range rule.Ports {
+			if p.Port != 55671 && p.Port != 5770 {
+				peers[p.Port] = rule.From
+			}
+		}
+	}
+	return fmt.Sprint(peers)
+}
+
+func TestOnlyTheNamespaceReachesAPortWithoutALogin(t *testing.T) {
+	t.Parallel()
+	const namespace, all = "[map[podSelector:map[]]]", "[]"
+	ports := func(clients ...string) string { return "map[" + strings.Join(clients, " ") + " 8080:[]]" }
+	for values, want := range map[string]string{
+		"{}":                                    ports("5672:" + namespace),
+		"tls: {secretName: t}":                  ports("5671:" + namespace),
+		"tls: {secretName: t, plaintext: true}": ports("5671:"+namespace, "5672:"+namespace),
+		"config: 'listener { port: 5672 }'":     ports("5672:" + namespace),
+		"config: 'router { usersFile: u }'":     ports("5672:" + all),
+		"users: {secretName: u}":                ports("5672:" + all),
+		chartIssuer:                             ports("5672:" + all),
+		"service: {type: LoadBalancer}":         ports("5672:" + all),
+		"networkPolicy: {clients: [{namespaceSelector: {}}]}": ports("5672:[map[namespaceSelector:map[]]]"),
+	} {
+		objects, err := renderChart(t, values)
+		if got := peersByPort(objects["NetworkPolicy/router"]); err != nil || got != want {
+			t.Errorf("%s: %s, %v; want %s", values, got, err, want)
+		}
+	}
+	objects, err := parseManifests(rig.ReadFile(t, "packaging/kubernetes.yaml"))
+	if got := peersByPort(objects["NetworkPolicy/qdrouter"]); err != nil || got != ports("5672:"+namespace) {
+		t.Errorf("kubernetes.yaml: %s, %v; want only the namespace at port 5672", got, err)
 	}
 }
 

@@ -21,13 +21,17 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A manifest has the fields of a ConfigMap, Secret, Service or StatefulSet that the tests read.
+// A manifest has the fields of a ConfigMap, Secret, Service, NetworkPolicy or StatefulSet that the tests read.
 type manifest struct {
 	Kind     string
 	Metadata struct{ Name string }
 	Data     map[string]string
 	Spec     struct {
-		Ports    []struct{ Port int }
+		Ports   []struct{ Port int }
+		Ingress []struct {
+			From  []any
+			Ports []struct{ Port int }
+		}
 		Template struct {
 			Metadata struct{ Annotations map[string]string }
 			Spec     podSpec
@@ -90,8 +94,13 @@ func renderChart(t *testing.T, values ...string) (map[string]manifest, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", err, &stderr)
 	}
+	return parseManifests(string(out))
+}
+
+// parseManifests returns the documents of a YAML file by KIND/NAME.
+func parseManifests(file string) (map[string]manifest, error) {
 	all := map[string]manifest{}
-	for text := range strings.SplitSeq(string(out), "\n---\n") {
+	for text := range strings.SplitSeq(file, "\n---\n") {
 		var m manifest
 		if err := yaml.Unmarshal([]byte(text), &m); err != nil {
 			return nil, err

@@ -5,6 +5,17 @@
 {{- if or .Values.users.secretName .Values.tokenIssuer }}yes{{ end }}
 {{- end }}
 
+{{- /* The NetworkPolicy peers of the client ports, where an empty list admits all. Clients that need no login are limited to the
+namespace, unless the Service is meant for clients outside the cluster. */}}
+{{- define "qdrouter.clientPeers" -}}
+{{- $text := regexReplaceAll "#.*" (.Values.config | default "") "" }}
+{{- $login := or (include "qdrouter.login" .) (regexMatch `(?i)(users-?file|token-?issuer|sasl-?plugin|sasl-?config-?dir)\s*:` $text) }}
+{{- if or .Values.networkPolicy.clients $login (ne .Values.service.type "ClusterIP") }}
+{{- include "qdrouter.value" (.Values.networkPolicy.clients | default list) }}
+{{- else }}[{podSelector: {}}]
+{{- end }}
+{{- end }}
+
 {{- /* Not empty if the console has a Service. */}}
 {{- define "qdrouter.consoleExposed" -}}
 {{- if (.Values.console | default dict).expose }}yes{{ end }}
@@ -48,7 +59,6 @@ policy {
 {{- $groups := dict }}
 {{- range $name, $given := .Values.groups }}
 {{- $group := dict "remoteHosts" "*" "allowDynamicSource" true "allowAnonymousSender" true "managementScope" "none" }}
-{{- if and $.Values.tokenIssuer $given.users }}{{ $_ := set $group "tokenGroups" "" }}{{ end }}
 {{- range $key, $value := $given }}{{ $_ := set $group $key $value }}{{ end }}
 {{- $_ := set $groups $name $group }}
 {{- end }}
@@ -58,9 +68,9 @@ vhost {
     groups: {{ include "qdrouter.attribute" $groups }}
 }
 {{- else if not (include "qdrouter.restricted" .) }}
-{{- include "qdrouter.vhost" (list "clients" "*" "none") }}
+{{- include "qdrouter.vhost" (list "clients" "*" "none" (not (include "qdrouter.login" .))) }}
 {{- end }}
-{{- include "qdrouter.vhost" (list "operators" "127.0.0.1" "network") }}
+{{- include "qdrouter.vhost" (list "operators" "127.0.0.1" "network" true) }}
 {{- end }}
 
 {{- /* Refuses values with which clients would get other access than intended. */}}
@@ -79,19 +89,22 @@ vhost {
 {{- if and .Values.groups (has "clients" $extra.vhosts) }}
 {{- fail "groups and extraConfig both define the vhost 'clients': keep one of them" }}
 {{- end }}
-{{- if and $extra.policy (not (regexMatch `(?i)enable-?vhost-?policy\s*:\s*(yes|true|on)\b` (toString $extra.policy))) }}
-{{- fail "the policy section in extraConfig replaces the chart's, so it needs enableVhostPolicy: yes, or no vhost would restrict the clients" }}
+{{- if and $extra.policy (regexMatch `(?i)enable-?vhost-?policy\s*:\s*(no|false|off|0)\b` (toString $extra.policy)) }}
+{{- fail "the policy section in extraConfig cannot turn enableVhostPolicy off, or no vhost would restrict the clients" }}
 {{- end }}
 {{- range $name, $group := .Values.groups }}
 {{- if and (ne $name "$default") (not (include "qdrouter.login" $)) }}
 {{- fail (printf "groups.%s needs users.secretName or tokenIssuer: without a login, use the group $default" $name) }}
 {{- end }}
 {{- end }}
+{{- if and .Values.saslMechanisms (not (include "qdrouter.login" .)) }}
+{{- fail "saslMechanisms needs users.secretName or tokenIssuer" }}
+{{- end }}
 {{- if and .Values.tls.protocols (not .Values.tls.secretName) }}
 {{- fail "tls.protocols needs tls.secretName" }}
 {{- end }}
-{{- if and $console.expose (not (and $console.enabled .Values.tls.secretName (include "qdrouter.login" .) (include "qdrouter.restricted" .))) }}
-{{- fail "console.expose needs console.enabled, tls.secretName, a login (users.secretName or tokenIssuer), and groups, one of them with a managementScope" }}
+{{- if and $console.expose (not (and $console.enabled (or .Values.tls.secretName (has "PLAIN" (splitList " " (.Values.saslMechanisms | default "")))) (include "qdrouter.login" .) (include "qdrouter.restricted" .))) }}
+{{- fail "console.expose needs console.enabled, tls.secretName (or PLAIN in saslMechanisms, behind a TLS proxy), a login (users.secretName or tokenIssuer), and groups, one of them with a managementScope" }}
 {{- end }}
 {{- range .Values.extraPorts }}
 {{- if and $console.enabled (eq (int .port) 5674) }}

@@ -44,9 +44,14 @@
 {{ include "qdrouter.name" . }}-peers.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{- /* Not empty if port 5672 is open. */}}
+{{- define "qdrouter.plaintext" -}}
+{{- if or .Values.tls.plaintext (not .Values.tls.secretName) }}yes{{ end }}
+{{- end }}
+
 {{- /* The ports for clients, as a YAML list. */}}
 {{- define "qdrouter.clientPorts" -}}
-{{- if .Values.tls.plaintext }}
+{{- if include "qdrouter.plaintext" . }}
 - {name: amqp, port: 5672}
 {{- end }}
 {{- if .Values.tls.secretName }}
@@ -81,7 +86,7 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if and (not .Values.tls.plaintext) (not .Values.tls.secretName) }}
+{{- if and (eq (toString .Values.tls.plaintext) "false") (not .Values.tls.secretName) }}
 {{- fail "tls.plaintext=false needs tls.secretName, or clients have no port" }}
 {{- end }}
 {{- with .Values.sharedConfiguration }}{{ if and .text .configMapName }}

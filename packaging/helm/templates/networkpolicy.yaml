@@ -9,7 +9,7 @@ spec:
     matchLabels: {{ include "qdrouter.labels" . }}
   policyTypes: [Ingress]
   ingress:
-    - from: {{ include "qdrouter.value" .Values.networkPolicy.clients }}
+    - from: {{ include "qdrouter.clientPeers" . }}
       ports:
         {{- range include "qdrouter.clientPorts" . | fromYamlArray }}
         - port: {{ int .port }}

@@ -36,5 +36,5 @@ spec:
   sessionAffinity: ClientIP  # a login is valid at one router only
   selector: {{ include "qdrouter.labels" . }}
   ports:
-    - {name: https, port: 5674}
+    - {name: {{ if .Values.tls.secretName }}https{{ else }}http{{ end }}, port: 5674}
 {{- end }}
