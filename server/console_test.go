@@ -72,7 +72,7 @@ func TestConsoleUsers(t *testing.T) {
 	}
 	r := start(t, section("router", "mode: standalone", "id: R", "usersFile: "+users)+section("policy", "enableVhostPolicy: yes")+
 		section("vhost", "hostname: $default", "groups: {\n"+group("boss", `"sources": "*", "targets": "*", "managementScope": "network"`)+",\n"+
-			group("viewer", `"sources": "*", "targets": "*", "allowManagementChanges": false`)+",\n"+group("stranger", `"targets": "orders"`)+"\n}")+
+			group("viewer", `"sources": "news", "targets": "news, $management", "allowManagementChanges": false`)+",\n"+group("stranger", `"targets": "orders"`)+"\n}")+
 		section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes", "authenticatePeer: yes", "saslMechanisms: PLAIN"))
 	create := `{"operation": "CREATE", "type": "org.apache.qpid.dispatch.router.config.address", "name": "n", "attributes": {"prefix": "news"}}`
 
@@ -106,6 +106,8 @@ func TestConsoleUsers(t *testing.T) {
 		{who: viewer, path: "session", status: 200, answer: `"mayChange":false`},
 		{who: viewer, path: "manage", body: `{"operation": "QUERY", "type": "org.apache.qpid.dispatch.router.config.address"}`, status: 200, answer: `"prefix": "news"`},
 		{who: viewer, path: "manage", body: strings.Replace(create, "CREATE", "create", 1), status: 403, answer: "read-only management access"},
+		{who: viewer, path: "send", body: `{"address": "payroll"}`, status: 403, answer: "You may not publish to payroll. The address must be among the targets"},
+		{who: viewer, path: "receive", body: `{"address": "payroll"}`, status: 403, answer: "You may not consume from payroll. The address must be among the sources"},
 		{who: viewer, path: "logout", body: `{}`, status: 200},
 		{who: viewer, path: "network", status: 401},
 	} {

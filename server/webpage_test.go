@@ -4,26 +4,33 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	goamqp "github.com/Azure/go-amqp"
 	"github.com/coder/websocket"
 
+	"qdrouter/amqp/sasl"
 	"qdrouter/config"
 	"qdrouter/security"
 	"qdrouter/security/certs/testca"
+	"qdrouter/transport"
+	"qdrouter/web"
 )
+
+const upgradeHeaders = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n" +
+	"Sec-WebSocket-Protocol: amqp\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
 
 // upgradeStatus returns the status of the answer to a WebSocket request with a header line.
 func (r *testServer) upgradeStatus(listener, header string) int {
 	r.t.Helper()
 	nc := r.dialTo(listener)
 	defer nc.Close()
-	fmt.Fprintf(nc, "GET / HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"+
-		"Sec-WebSocket-Protocol: amqp\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n%s\r\n\r\n", header)
+	fmt.Fprintf(nc, "GET / HTTP/1.1\r\nHost: localhost\r\n"+upgradeHeaders+"%s\r\n\r\n", header)
 	response, err := http.ReadResponse(bufio.NewReader(nc), nil)
 	if err != nil {
 		return 0
@@ -101,6 +108,47 @@ func TestDevelopmentRouterRefusesForeignPages(t *testing.T) {
 	}
 	if status, answer := r.visit("web").request("login", `{"user": "any", "password": "thing"}`, "Host", "page.example"); status != http.StatusForbidden {
 		t.Errorf("the console under a foreign name: %d %s, want 403", status, answer)
+	}
+}
+
+// SEC 10.1: the socket of a proxy, or of the browser of another server's page, says nothing about the client's account.
+func TestRelayedRequestsAreNotTheOwnAccount(t *testing.T) {
+	r := start(t, listenerL)
+	var asked atomic.Bool
+	in := &transport.Incoming{Router: r.router, Limit: testTimeout, Log: routerLog{r.logs},
+		Offer:      func(p *security.Peer) sasl.Offer { return r.sasl.Offer(security.ListenerSettings{}, p) },
+		OwnAccount: func(net.Conn) bool { return !asked.Swap(true) }}
+	site, end := r.newSite(parse(t, httpListener("web", "console: yes", "allowedOrigins: *")).Of("listener")[0], listenerPlan{}, in)
+	defer end()
+	const (
+		login   = "POST /console/api/login HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n%s\r\n\r\n{}"
+		upgrade = "GET / HTTP/1.1\r\nHost: localhost\r\n" + upgradeHeaders + "%s\r\n\r\n"
+	)
+	for _, c := range []struct {
+		request, header string
+		want            bool
+	}{
+		{login, "Accept: */*", true},
+		{login, "X-Forwarded-For: 192.0.2.1", false},
+		{upgrade, "Origin: http://localhost", true},
+		{upgrade, "Forwarded: for=192.0.2.1", false},
+		{upgrade, "Origin: https://page.example", false},
+	} {
+		asked.Store(false)
+		near, far := net.Pipe()
+		served := make(chan struct{})
+		site.Take(far, web.Client{Ended: func() { close(served) }, Websocket: func(ws net.Conn) {
+			go func() {
+				defer close(served)
+				in.Serve(ws, nil)
+			}()
+		}})
+		go fmt.Fprintf(near, c.request, c.header)
+		response := must(http.ReadResponse(bufio.NewReader(near), nil))(t)
+		near.Close()
+		if <-served; response.StatusCode > http.StatusOK || asked.Load() != c.want {
+			t.Errorf("%.12s with %s: status %d, and the account counts: %v, want %v", c.request, c.header, response.StatusCode, asked.Load(), c.want)
+		}
 	}
 }
 

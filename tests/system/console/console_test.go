@@ -352,7 +352,7 @@ queue {
 	c.waitFor("the message", `document.querySelector("pre")?.innerText == "read all about it"`)
 	c.fill("address", "secret")
 	c.click("Publish message")
-	c.waitText("unauthorized-access")
+	c.waitText("You may not publish to secret. The address must be among the targets of your policy group.")
 
 	c.open("configure?type=queue")
 	c.click("jobs")
@@ -387,4 +387,14 @@ queue {
 	c.click("Delete")
 	c.confirm("Delete the address", "headlines", "router R")
 	c.waitFor("the address to disappear", "!"+said+`.includes("headlines")`)
+
+	const closeOwn = `fetch("api/manage", {method: "POST", body: '{"operation": "QUERY", "type": "connection"}'}).then(r => r.json()).then(rows => {
+		const identity = rows.findLast(c => c.user == "boss").identity;
+		fetch("api/manage", {method: "POST", body: JSON.stringify({operation: "UPDATE", type: "connection", identity, attributes: {adminStatus: "deleted"}})});
+		return 0;
+	})`
+	if _, err := chromedp.Run(c.ctx, chromedp.Evaluate[int](closeOwn, chromedp.EvalAwaitPromise)); err != nil {
+		t.Fatal(err)
+	}
+	c.waitFor("the login form after the router has closed the user's connection", `!!document.querySelector("main.login input[name=password]")`)
 }

@@ -51,3 +51,6 @@ export function placeLabels(nodes, lines, size) {
   nodes.filter((n) => n.minor).forEach(named);
   return places;
 }
+
+/** Names the settings that let a user change the router, browse and tap. */
+export const HOW_TO_MANAGE = "That needs the user among the listener's managers or, under a policy, in a group that may make management changes.";

@@ -136,7 +136,7 @@ function App() {
         oninput=${(e) => go({ ...(at.page === "network" ? { page: "addresses" } : { page: at.page, router: at.router, type: at.type, topic: at.topic, problems: at.problems }), filter: e.target.value || undefined })} />
       <button class="plain roomy" title="Keyboard shortcuts (?)" aria-label="keyboard shortcuts" onclick=${() => setHelp(true)}>?</button>
       <button class="plain" title="Switch theme (t)" aria-label=${`theme: ${theme}`} onclick=${nextTheme}>${{ auto: "◐", dark: "●", light: "○" }[theme]}</button>
-      ${session.user && html`<button class="plain logout" title=${session.mayChange ? "" : "Read-only access"} onclick=${() => api.logout().then(whoAmI)}>Log out<span class="roomy"> ${session.user}</span></button>`}
+      ${session.user && html`<button class="plain logout" title=${session.mayChange ? "" : "You cannot change the router, browse or tap. You can publish and consume where your policy allows it."} onclick=${() => api.logout().then(whoAmI)}>Log out<span class="roomy"> ${session.user}</span></button>`}
     </header>
     ${siblings.length > 1 && html`<nav class="pages" aria-label="pages">${siblings.map(([name, title]) => html`<a href=${"#" + name} aria-current=${name === pageName ? "page" : undefined}>${title}</a>`)}</nav>`}
     ${error && html`<p class="lost" role="status">${error} Showing data from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}

@@ -6,6 +6,7 @@ import * as api from "./api.js";
 import { Browser } from "./browse.js";
 import { count, duration, octets } from "./format.js";
 import { queueHealth, readyOf } from "./health.js";
+import { HOW_TO_MANAGE } from "./labels.js";
 import { placeOf, plural, queueKey, queueRoute } from "./model.js";
 import { Chart, Facts, Table, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
@@ -83,7 +84,7 @@ export function QueuePage({ queue, store, at, go }) {
         ${!queue.lost && html`<nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
           html`<button aria-pressed=${name === view} onclick=${() => go({ ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
         ${view === "clients" && html`<${Clients} queue=${queue} network=${network} go=${go} />`}
-        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} searched=${setSelector} />` : html`<p class="quiet">A user with read-only management access cannot browse messages.</p>`)}
+        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} searched=${setSelector} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
         ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
       </div>

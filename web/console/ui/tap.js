@@ -3,6 +3,7 @@
 import { html } from "htm/preact";
 import { useMemo } from "preact/hooks";
 import { count } from "./format.js";
+import { HOW_TO_MANAGE } from "./labels.js";
 import { plural, sentence } from "./model.js";
 import { Verdict } from "./parts.js";
 import { MAX_LINES } from "./tap-stream.js";
@@ -19,7 +20,7 @@ const MAX_ROUTERS_NAMED = 10; // for each reason
 export function TapCard({ tap, address, store: { session, network } }) {
   const { running, routers, lines, received } = tap;
   const entries = useMemo(() => lines.map((line, i) => html`<${Entry} key=${received - i} line=${line} address=${address} />`), [lines]);
-  if (!session.mayChange) return html`<div class="card tap"><h3>Tap</h3><p class="quiet">A user with read-only management access cannot tap an address.</p></div>`;
+  if (!session.mayChange) return html`<div class="card tap"><h3>Tap</h3><p class="quiet">A user with read-only management access cannot tap an address. ${HOW_TO_MANAGE}</p></div>`;
   return html`<div class="card tap">
     <div class="title"><h3>Tap</h3><p class="quiet">Shows each delivery of ${address} when it is settled. A tap takes no message.</p>
       <button class=${running ? "" : "primary"} onclick=${running ? tap.stop : tap.start}>${running ? "Stop tap" : "Start tap"}</button></div>
