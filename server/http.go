@@ -50,7 +50,7 @@ func (s *Server) pageRule(e *config.Entity, p listenerPlan, in *transport.Incomi
 	origins, _ := e.AllowedOrigins() // validated with the configuration
 	passwords, tokens := s.sasl.Accepts(p.settings)
 	return web.PageRule{Host: e.Str("host"), OnLoopback: e.OnLoopback(), ForRouters: e.IsForRouters(), Origins: origins,
-		Secrets: (passwords || tokens || in.Service != nil) && !s.takesAnyPassword(in)}
+		Secrets: (passwords || tokens || in.Service != nil) && !s.opts.Development} // which takes any password
 }
 
 // nameRule returns which clients of a listener get the metrics with names (WEB 2.8).
