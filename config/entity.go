@@ -18,9 +18,9 @@ type Entity struct {
 	// sets it in a copy of the broker's section.
 	DefaultStore string
 
-	origins map[string]passwordOrigin // by attribute, of the passwords that are not as written
-	unexpanded map[string]any // see Unexpanded
-	shared  bool                      // see IsShared
+	origins    map[string]passwordOrigin // by attribute, of the passwords that are not as written
+	unexpanded map[string]any            // see Unexpanded
+	shared     bool                      // see IsShared
 }
 
 // Str returns the value of a string attribute, or "".

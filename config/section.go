@@ -24,8 +24,8 @@ type attr struct {
 	merged bool // from a YAML merge key, so it is meant to be overridden
 	empty  bool // nothing follows the colon in YAML, not even null
 
-	origin passwordOrigin // of a password
-	unexpanded any // see Entity.Unexpanded
+	origin     passwordOrigin // of a password
+	unexpanded any            // see Entity.Unexpanded
 }
 
 func (s *section) add(name string, value any, line int) {

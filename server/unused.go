@@ -10,6 +10,7 @@ import (
 // notForBrokers are the attributes that cannot apply to a listener of role broker.
 var notForBrokers = []struct{ name, why string }{
 	{"cost", "it applies between routers"},
+	{"managers", "the broker has no management agent"},
 	{"stripAnnotations", "the broker does not add or remove router annotations"},
 	{"messageLoggingComponents", "the broker does not log messages"},
 	{"healthz", "it needs an HTTP listener"},
@@ -34,6 +35,7 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 	role := e.Str("role")
 	onRole := "on connections of role " + role
 	warn(e.Type.Name == "listener" && !servesApplications(e) && e.Bool("rejectUndelivered"), "rejectUndelivered", onRole)
+	warn(e.Type.Name == "listener" && !servesApplications(e) && !e.Bool("allowUserIdProxy"), "allowUserIdProxy", onRole+": their peers may relay user ids")
 	mayHoldStreams := role == "normal" || role == "route-container"
 	warn(e.Type.Name == "listener" && !mayHoldStreams && e.Bool("streamMessages"), "streamMessages", onRole)
 	warn(role != "inter-router" && role != "edge" && e.Bool("refuseCompression"), "refuseCompression", onRole)

@@ -155,6 +155,16 @@ var listenerCases = map[string]attributeCase{
 	"allowedOrigins": {value: "http://elsewhere", applied: func(x *socketTrial) bool {
 		return x.http && x.r.upgradeStatus(trialName, "Origin: http://elsewhere") == http.StatusSwitchingProtocols
 	}},
+	"managers": {value: "anonymous", with: map[string]any{"proxyProtocolFrom": "127.0.0.9"}, applied: func(x *socketTrial) bool { // the own account does not count there
+		x.open()
+		eventually(x.t, "the connection to be listed", func() bool { _, ok := x.r.connectionOf(trialPeer); return ok })
+		c, _ := x.r.connectionOf(trialPeer)
+		return x.r.router.PermissionsOf(c.ID).Change
+	}},
+	"allowUserIdProxy": {value: func(x *socketTrial) any { return x.role == "normal" || x.role == "broker" }, applied: func(x *socketTrial) bool {
+		// The trial's peer has no login. TestUserIDMustBeTheLoginWithoutAPolicy shows the effect of this grant.
+		return slices.ContainsFunc(x.r.terms.all(), func(t *terms) bool { return t.options.Granted.UserIDProxy })
+	}},
 	"refuseCompression": {value: true, applied: func(x *socketTrial) bool {
 		return (x.role == "inter-router" || x.role == "edge") && !x.open().OfferedCapabilities.HasSymbol("qd.deflate")
 	}},

@@ -45,8 +45,8 @@ func TestRedactURL(t *testing.T) {
 		"user:pw@host":                 "user:*******@host",
 		"user:p://w@host":              "user:*******@host",
 		"htp://user:1/ #%zz@x@host:12": "htp://user:*******@host:12",
-		"http://u:p?w@host/?key=k": "http://u:*******@host/?*******",
-		"/a:b@c?key=k": "/a:b@c?*******",
+		"http://u:p?w@host/?key=k":     "http://u:*******@host/?*******",
+		"/a:b@c?key=k":                 "/a:b@c?*******",
 		"a@b://c":                      "a@b://c",
 	} {
 		if got := RedactURL(url); got != want {

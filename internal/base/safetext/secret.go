@@ -113,5 +113,5 @@ func IsSecretName(name string) bool {
 func IsURLName(name string) bool {
 	name = strings.ToLower(name)
 	return name == "endpoint" || name == "proxy" || name == "failoverlist" || name == "websocketpath" ||
-		 strings.HasSuffix(name, "url") || strings.HasSuffix(name, "urls")
+		strings.HasSuffix(name, "url") || strings.HasSuffix(name, "urls")
 }
