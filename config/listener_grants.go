@@ -8,10 +8,15 @@ import (
 
 // This file says what a listener's section grants to its peers (SEC 10).
 
-// Managers returns the user names in a listener's attribute managers.
+// Managers returns the user names in a listener's attribute managers. A comma does not end a certificate's
+// subject, such as CN=alice,O=Example, if it is escaped or the next attribute follows without a space.
 func (e *Entity) Managers() (users []string) {
-	for user := range strings.SplitSeq(e.Str("managers"), ",") {
-		if user = strings.TrimSpace(user); user != "" {
+	for item := range strings.SplitSeq(e.Str("managers"), ",") {
+		user, last := strings.TrimSpace(item), len(users)-1
+		switch {
+		case last >= 0 && strings.Contains(users[last], "=") && (strings.HasSuffix(users[last], `\`) || (strings.HasPrefix(item, user) && strings.Contains(user, "="))):
+			users[last] += "," + strings.TrimRight(item, " ")
+		case user != "":
 			users = append(users, user)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 var listSeparators = map[string]string{
 	"saslMechanisms": " ", "protocols": " ", "issuerAliases": " ", "ciphers": ":", "audience": ",",
 	"members": ",", "failoverUrls": ",", "alternateUrls": ",", "messageLoggingComponents": ",", "enable": ",", "aliases": ",", "bridgeRouter": ",",
-	"from": ",", attrRouters: ",", "managers": ",", "allowedOrigins": ",",
+	"from": ",", attrRouters: ",", "managers": ", ", "allowedOrigins": ",",
 }
 
 // toText converts the value of a string attribute. If the attribute is a list of items, it also accepts a YAML or JSON list, and

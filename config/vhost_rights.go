@@ -25,13 +25,25 @@ var admissionSettings = []string{
 	"maxMessagesPerSecond", "maxBytesPerSecond", "maxConnectionsPerSecond", "maxAttachesPerSecond",
 }
 
-// RightsText returns a text that is equal for two groups that give their connections the same rights.
-func (g *VhostGroup) RightsText() string {
+// growingSettings allow more with each item, or if they are true. The router checks them at each use.
+var growingSettings = []string{"sources", "targets", "sourcePattern", "targetPattern", "allowDynamicSource", "allowAnonymousSender"}
+
+// Rights describes the rights of a group's connections, for a comparison with another group. growing has one
+// sorted element for each item of the growingSettings, and fixed has all other rights.
+func (g *VhostGroup) Rights() (fixed string, growing []string) {
 	var text strings.Builder
-	fmt.Fprintln(&text, g.NamesManagement())
+	fmt.Fprintln(&text, g.NamesManagement(), g.Has("sourcePattern"), g.Has("targetPattern"))
 	for _, a := range TypeByName("vhostUserGroupSettings").Attributes {
-		switch {
+		switch grows := slices.Contains(growingSettings, a.Name); {
 		case slices.Contains(admissionSettings, a.Name):
+		case grows && a.Type == Boolean:
+			if g.Bool(a.Name) {
+				growing = append(growing, a.Name)
+			}
+		case grows:
+			for _, item := range g.List(a.Name) {
+				growing = append(growing, a.Name+" "+item)
+			}
 		case a.Type == Boolean:
 			fmt.Fprintln(&text, a.Name, g.Bool(a.Name))
 		case a.Type == Integer:
@@ -40,5 +52,6 @@ func (g *VhostGroup) RightsText() string {
 			fmt.Fprintf(&text, "%s %t %q\n", a.Name, g.Has(a.Name), slices.Sorted(slices.Values(g.List(a.Name))))
 		}
 	}
-	return text.String()
+	slices.Sort(growing)
+	return text.String(), growing
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/internal/access"
 	"qdrouter/router"
 )
 
@@ -453,6 +454,9 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 		if own, has := s.trees[w.direction].MatchBounded(tenant.Full(coordinator), nil); has {
 			full, spaces, ok = tenant.Full(coordinator), own, true
 		}
+	}
+	if access.NamesRouterAgent(full) && !(ok && access.RoutesAgent(spaces[0].key)) {
+		return nil
 	}
 	// If no local container serves the address, an edge router asks its interior router, and may
 	// route the link over the uplink (RT L20).

@@ -195,6 +195,9 @@ func (a *Agent) create(req *Request) (any, error) {
 	if err := config.CheckCreate(t, attrs); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
+	if t.Name == "vhost" && req.From.Connection != 0 && a.wouldEnablePolicy() {
+		return nil, errFirstVhost
+	}
 	c, err := a.normalize(t, attrs)
 	if err == nil {
 		if e := a.repeatsStored(k, c); e != nil {

@@ -14,6 +14,7 @@ import (
 )
 
 const unsavedConf = `
+policy { enableVhostPolicy: no }
 listener { name: l; port: 1 }
 log { module: ROUTER; enable: debug+ }
 address { name: a; prefix: a }

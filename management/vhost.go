@@ -64,6 +64,14 @@ func policyError(err error) error {
 	return err
 }
 
+var errFirstVhost = badRequest("The first vhost would enable the policy, and refuse every client that it does not admit, perhaps you too: " +
+	"add it to the configuration file, and reload")
+
+// wouldEnablePolicy reports whether a new vhost would switch the policy on (SEC 6.12).
+func (a *Agent) wouldEnablePolicy() bool {
+	return !a.policy.IsEnabled() && a.currentConfig.Policy().EnablesVhosts(true)
+}
+
 func createVhost(a *Agent, e *entity) error { return changeVhost(a, nil, e.config) }
 
 func updateVhost(a *Agent, e *entity) error {

@@ -60,8 +60,13 @@ func TestDeletingTheLastVhostOpensNothing(t *testing.T) {
 		_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=policy"))
 		return rows[0]["enableVhostPolicy"]
 	}
-	requested := startedFixture(t, "router { id: solo }")
-	requested.perform(t, "CREATE vhost v hostname=v; CREATE vhost w hostname=w; DELETE vhost w")
+	startedFixture(t, "router { id: solo }").want(t, 400, "The first vhost would enable the policy", amqp.Map{{Key: "hostname", Value: "v"}}, "operation=CREATE", "type=vhost", "name=v")
+
+	requested := startedFixture(t, "router { id: solo }\nvhost { name: w; hostname: w }")
+	requested.perform(t, "CREATE vhost v hostname=v")
+	if _, err := requested.Reload(parseFile(t, "router { id: solo }")); err != nil {
+		t.Fatal(err)
+	}
 	requested.want(t, 400, "Deleting the last vhost would lift every restriction", nil, "operation=DELETE", "type=vhost", "name=v")
 
 	filed := startedFixture(t, "router { id: solo }\nvhost { name: v; hostname: v }")

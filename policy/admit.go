@@ -28,10 +28,15 @@ func (p *Policy) Admit(o *router.Opening) router.Admission {
 		a = p.admitServer(o)
 	}
 	was := p.standingOf(o)
-	a.Outdated = func() string {
+	a.Review = func() (string, *router.Rights) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return was.changeTo(p.standingOf(o))
+		is := p.standingOf(o)
+		if o.Incoming && !o.Role.OfRouters() && o.Grants == nil && was.growsTo(is) {
+			was = is
+			return "", is.group.rights
+		}
+		return was.changeTo(is), nil
 	}
 	return a
 }
@@ -61,7 +66,7 @@ func (p *Policy) admitClient(o *router.Opening) router.Admission {
 	name := cmp.Or(o.Vhost, o.Hostname)
 	v := p.findVhost(name)
 	if v == nil {
-		return router.Admission{Refused: fmt.Sprintf("No policy defined for vhost '%s'", name)}
+		return router.Admission{Refused: fmt.Sprintf("No policy defined for vhost '%s': add a vhost section with that hostname, or with '%s'", name, cmp.Or(p.defaultVhost, groupDefault))}
 	}
 	m := &member{vhost: v, user: o.User, host: hostOf(o.Host), from: o.Host, token: o.Token}
 	g := v.rules.groupOf(o.User, o.Token)

@@ -306,7 +306,7 @@ func TestChange(t *testing.T) {
 	if err := change([]*config.Entity{is}, nil); err != nil {
 		t.Fatal(err)
 	}
-	if a := p.Admit(client("z", "10.0.0.1:3")); a.Refused != "No policy defined for vhost 'v'" {
+	if a := p.Admit(client("z", "10.0.0.1:3")); a.Refused != "No policy defined for vhost 'v': add a vhost section with that hostname, or with '$default'" {
 		t.Errorf("a vhost that is gone refuses with %q", a.Refused)
 	}
 }

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"maps"
 	"slices"
 
@@ -13,8 +12,7 @@ import (
 // The zero value is that of a peer to which no group applies.
 type standing struct {
 	refused bool
-	group   string
-	rights  [sha256.Size]byte
+	group   *group
 }
 
 // standingOf returns the standing that a new connection of a peer would have. The caller holds p.mu.
@@ -31,7 +29,7 @@ func (p *Policy) standingOf(o *router.Opening) standing {
 	if g == nil || (o.Incoming && !g.hosts.contains(hostOf(o.Host))) {
 		return standing{refused: true}
 	}
-	return standing{group: g.name, rights: g.rightsDigest}
+	return standing{group: g}
 }
 
 // changeTo describes how a standing differs from a later one, or returns "".
@@ -41,12 +39,25 @@ func (s standing) changeTo(later standing) string {
 		return ""
 	case later.refused:
 		return "the policy no longer admits the peer"
-	case later.group == "":
+	case later.group == nil:
 		return "the policy no longer applies to the peer"
-	case s.group != later.group:
-		return "the peer is now in " + later.group
+	case s.group == nil || s.group.name != later.group.name:
+		return "the peer is now in " + later.group.name
+	case !s.group.isWithin(later.group) || !later.group.isWithin(s.group):
+		return "the rights of " + s.group.name + " have changed"
 	}
-	return "the rights of " + s.group + " have changed"
+	return ""
+}
+
+// growsTo reports whether a later standing is that of the same group, and lacks none of its rights.
+func (s standing) growsTo(later standing) bool {
+	return s.group != nil && later.group != nil && s.group != later.group && s.group.isWithin(later.group)
+}
+
+// isWithin reports whether another group differs from g at most by further rights that are checked at each use.
+func (g *group) isWithin(other *group) bool {
+	lacks := func(right string) bool { _, found := slices.BinarySearch(other.growingRights, right); return !found }
+	return g.fixedRights == other.fixedRights && (slices.Equal(g.growingRights, other.growingRights) || !slices.ContainsFunc(g.growingRights, lacks))
 }
 
 // IsEnabled reports whether vhost policy is enforced.
@@ -56,8 +67,48 @@ func (p *Policy) IsEnabled() bool {
 	return p.enabled
 }
 
+// DefaultVhost returns the name of the vhost for the host names that no other vhost has.
+func (p *Policy) DefaultVhost() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.defaultVhost
+}
+
+// RightsOf returns the rights that a user without a token gets in the vhost for a host name, from a host
+// that its group allows. It returns nil if the user is in no group there.
+func (p *Policy) RightsOf(hostname, user string) *router.Rights {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if v := p.findVhost(hostname); v != nil && v.rules.groupOf(user, nil) != nil {
+		return v.rules.groupOf(user, nil).rights
+	}
+	return nil
+}
+
+// EachGroup calls f with the rights of each group of clients in the vhost for a host name, or for "" in every vhost.
+func (p *Policy) EachGroup(hostname string, f func(vhost string, r *router.Rights)) {
+	for _, g := range p.groupsOf(hostname) {
+		f(g.vhost, g.rights)
+	}
+}
+
+func (p *Policy) groupsOf(hostname string) (all []*group) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, host := range slices.Sorted(maps.Keys(p.vhosts)) {
+		if v := p.vhosts[host]; hostname == "" || v == p.findVhost(hostname) {
+			for _, g := range v.rules.groups {
+				if g != v.rules.connector {
+					all = append(all, g)
+				}
+			}
+		}
+	}
+	return all
+}
+
 // RestrictingGroup returns the name of a group that restricts a user, or "" if there is none or another
-// group gives the user all rights (SEC 10.2). isListed says that the group lists the user by name.
+// group names the user and has all rights (SEC 10.2). isListed says that the group lists the user by name.
 func (p *Policy) RestrictingGroup(o *router.Opening) (name string, isListed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +120,9 @@ func (p *Policy) RestrictingGroup(o *router.Opening) (name string, isListed bool
 		switch g := rules.groupOf(o.User, o.Token); {
 		case g == nil:
 		case g.rights.ManagesNetwork(o.User):
-			return "", false
+			if g != rules.wildcard && g != rules.unknown || rules.byUser[o.User] == g { // a group for everybody may be meant for a local listener
+				return "", false
+			}
 		case !isListed:
 			name, isListed = g.name, rules.byUser[o.User] == g
 		}

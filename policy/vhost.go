@@ -3,7 +3,6 @@ package policy
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"math"
 	"slices"
@@ -22,6 +21,7 @@ import (
 type rules struct {
 	entity         *config.Entity
 	maxConnections int64
+	groups         []*group // in the order of their names
 	byUser         map[string]*group
 	byClaim        map[claim]*group
 	wildcard       *group // the group that lists the user "*"
@@ -41,15 +41,17 @@ const (
 // A group has the settings of some users of a vhost.
 type group struct {
 	name             string // for messages; includes the vhost's name
-	rank             int    // in the order of the vhost's group names
+	vhost            string
+	rank             int // in the order of the vhost's group names
 	rates            *ratelimit.Limits
 	hosts            *hostSet
 	perUser, perHost int64 // connections
 
 	frameSize, sessions, window            uint32
 	rights                                 *router.Rights
-	rightsDigest                           [sha256.Size]byte // equal for groups that give the same rights
-	sourcesArePatterns, targetsArePatterns bool              // the sources and the targets, respectively, are patterns
+	fixedRights                            string // see [config.VhostGroup.Rights]
+	growingRights                          []string
+	sourcesArePatterns, targetsArePatterns bool // the sources and the targets, respectively, are patterns
 }
 
 // compile builds the rules of a vhost that has passed config.CheckVhost. It fails only on an item of remoteHosts that cannot be
@@ -61,7 +63,7 @@ func compile(ctx context.Context, lookup lookup, e *config.Entity, maxMessageSiz
 	}
 	for rank, g := range e.VhostGroups() {
 		made := newGroup(e, &g, maxMessageSize)
-		made.rank = rank
+		made.rank, r.groups = rank, append(r.groups, made)
 		r.addClaims(&g, made)
 		var err error
 		made.hosts, err = parseHosts(ctx, lookup, g.List("remoteHosts"))
@@ -106,8 +108,8 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		maxMessageSize = g.Int("maxMessageSize")
 	}
 	made := &group{
-		name:    fmt.Sprintf("group '%s' of vhost '%s'", g.Name, e.Str("hostname")),
-		perUser: own("maxConnectionsPerUser"), perHost: own("maxConnectionsPerHost"),
+		name:  fmt.Sprintf("group '%s' of vhost '%s'", g.Name, e.Str("hostname")),
+		vhost: e.Str("hostname"), perUser: own("maxConnectionsPerUser"), perHost: own("maxConnectionsPerHost"),
 		frameSize: number("maxFrameSize"), sessions: number("maxSessions"), window: number("maxSessionWindow"),
 		sourcesArePatterns: g.Has("sourcePattern"), targetsArePatterns: g.Has("targetPattern"),
 	}
@@ -131,7 +133,8 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		ReadOnly: !g.Bool("allowManagementChanges"), MaxPriority: uint8(g.Int("maxPriority")),
 		NamesManagement: g.NamesManagement(), ListsAgent: g.ListsAgent(),
 	}
-	made.rightsDigest = sha256.Sum256(fmt.Appendln(nil, made.name, maxMessageSize, g.RightsText()))
+	made.fixedRights, made.growingRights = g.Rights()
+	made.fixedRights += fmt.Sprintln(made.name, maxMessageSize)
 	if g.Has("clientIds") {
 		made.rights.ClientIDs = address.NewList(g.List("clientIds"))
 	}

@@ -182,6 +182,7 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 // reader posts the call.
 func (co *core) connOpened(c *Conn) {
 	co.open.all[c.opts.ID] = c
+	co.reviewNewcomer(c.reviewRights)
 	if c.opts.Role == RoleRouteContainer && c.product().RoutesByCC {
 		co.catalog.DeclareBrokerPath()
 	}

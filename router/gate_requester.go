@@ -35,7 +35,7 @@ func (r *Router) RightsOf(connection uint64) *Rights {
 		return c.remote.Load().rights
 	}
 	if v := r.visitors.get(connection); v != nil {
-		return v.admission.Rights
+		return v.rights()
 	}
 	return noRights
 }

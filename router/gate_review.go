@@ -1,13 +1,15 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"qdrouter/internal/departure"
 )
 
-// This file makes a peer reconnect if a new connection would get other rights than its open one (SEC 10.4).
+// This file gives an open connection the rights that a new one would get (SEC 10.4). A client whose rights
+// have only grown gets them in place. Any other peer must reconnect.
 
 const (
 	reviewDelay  = 250 * time.Millisecond // lets a reload finish, and the reply to a request for the change leave
@@ -16,7 +18,7 @@ const (
 	reviewLimit  = 4 * time.Second        // how long each peer may take to finish its work
 )
 
-// ReviewAdmissions gradually closes the connections whose [Admission] is outdated. It does not block.
+// ReviewAdmissions calls the Review of each connection's [Admission], and gradually closes the outdated ones. It does not block.
 func (r *Router) ReviewAdmissions() {
 	r.postCall(func(co *core) {
 		if !co.reviewIsDue {
@@ -26,20 +28,28 @@ func (r *Router) ReviewAdmissions() {
 	})
 }
 
+// reviewNewcomer reviews a connection that has just opened. Its admission may precede the last change, as
+// when a rate limit has delayed it.
+func (co *core) reviewNewcomer(review func() string) {
+	if review() != "" {
+		co.ReviewAdmissions()
+	}
+}
+
 func (co *core) reviewAdmissions() {
 	co.reviewIsDue = false
 	tests := map[uint64]func() string{}
 	co.connMu.Lock()
 	for id, c := range co.conns {
-		tests[id] = c.remote.Load().outdated
+		tests[id] = c.reviewRights
 	}
 	co.connMu.Unlock()
 	for _, v := range co.visitors.all() {
-		tests[v.o.ID] = v.admission.Outdated
+		tests[v.o.ID] = v.reviewRights
 	}
 	var outdated []uint64
 	for id, test := range tests {
-		if test != nil && test() != "" {
+		if test() != "" {
 			outdated = append(outdated, id)
 		}
 	}
@@ -53,3 +63,34 @@ func (co *core) reviewAdmissions() {
 		})
 	}
 }
+
+// reviewRights applies wider rights, and returns why the peer must reconnect, or "".
+func (c *Conn) reviewRights() (outdated string) {
+	review := c.remote.Load().review
+	if review == nil {
+		return ""
+	}
+	outdated, wider := review()
+	if wider != nil {
+		lc := c.lock() // the reader replaces c.remote under this lock too
+		peer := *c.remote.Load()
+		peer.rights = wider
+		c.remote.Store(&peer)
+		lc.unlock()
+	}
+	return outdated
+}
+
+func (v *Visitor) reviewRights() (outdated string) {
+	if v.admission.Review == nil {
+		return ""
+	}
+	outdated, wider := v.admission.Review()
+	if wider != nil {
+		v.widerRights.Store(wider)
+	}
+	return outdated
+}
+
+// rights returns the present rights of the peer, or nil if no policy applies to it.
+func (v *Visitor) rights() *Rights { return cmp.Or(v.widerRights.Load(), v.admission.Rights) }

@@ -58,7 +58,7 @@ func (s *SASL) LoginCheck() func(*Login) error {
 		case !a.found:
 			return fmt.Errorf("the user %.100q has been removed", l.User)
 		case !a.has(l.secret):
-			return fmt.Errorf("the password of the user %.100q has changed; qdusers change --keep-former would have kept it valid", l.User)
+			return fmt.Errorf("the password of the user %.100q is no longer valid", l.User)
 		}
 		return nil
 	}

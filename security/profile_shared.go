@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// SharesCA reports whether two profiles trust a common CA.
+// SharesCA reports whether two profiles trust a common CA. It reads no file.
 func (p *Profile) SharesCA(other *Profile) bool {
 	theirs := other.trustedCAs()
 	return slices.ContainsFunc(p.trustedCAs(), func(ca *x509.Certificate) bool { return slices.ContainsFunc(theirs, ca.Equal) })
@@ -14,6 +14,5 @@ func (p *Profile) SharesCA(other *Profile) bool {
 func (p *Profile) trustedCAs() []*x509.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.refresh(true) // a profile that fails admits no peer
 	return p.cas.value
 }

@@ -33,11 +33,19 @@ type SASL struct {
 	throttle *loginThrottle
 
 	anyPassword bool // see AnyPassword
+	isMissing   bool // saslConfigDir has no configuration file
 }
 
 // AnyPassword returns the configuration of a development router. It has no users, and admits every
 // user name and password at a listener that lists PLAIN.
 func AnyPassword() *SASL { return &SASL{anyPassword: true} }
+
+// SetsUpPasswords reports whether a listener is meant to check passwords. That includes a missing SASL
+// configuration, because a failed mount must not open the router (SEC 4.8).
+func (s *SASL) SetsUpPasswords(l ListenerSettings) bool {
+	passwords, _ := s.Accepts(l)
+	return passwords || s.isMissing
+}
 
 // LoadSASL reads <dir>/<name>.conf, or searches the system's directories if dir is empty. Users come from the stores that this file
 // names and from usersPath, if set. Without any store, only mechanisms that need no password are offered. The faults are warnings
@@ -79,6 +87,7 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 			stores = append(stores, newSASLDB(systemSASLDB, localRealms()))
 		}
 	} else if dir != "" && usersPath == "" {
+		s.isMissing = true
 		warn("SASL configuration %s not found: no password can be checked", filepath.Join(dir, name+".conf"))
 	}
 	for _, file := range files {

@@ -1,12 +1,15 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"qdrouter/amqp/sasl"
 	"qdrouter/config"
-	"qdrouter/security"
+	"qdrouter/policy"
+	"qdrouter/router"
 )
 
 // A ListenerAccess says, for qdrouterd --check, who may use a listener.
@@ -15,104 +18,154 @@ type ListenerAccess struct{ Listener, Connect, Manage string }
 // DescribeAccess returns who may connect to each listener of a configuration that has passed [Check], and
 // who may manage the router through it (SEC 10).
 func DescribeAccess(cfg *config.Config) (list []ListenerAccess) {
-	sasl, _, _ := loadSASL(cfg)
+	s := &Server{cfg: cfg} // it never runs
+	s.sasl, _, _ = loadSASL(cfg)
+	s.policy, _ = newPolicy(cfg, nil)
 	profiles := profilesOf(cfg)
+	var all []listenerSummary
 	for _, e := range cfg.Of("listener") {
-		p, _ := planListener(e, sasl, profiles)
-		name := fmt.Sprintf("%s (role %s)", hostPort(e), e.Str("role"))
-		groups, hasPolicy := managingGroups(cfg, e)
-		list = append(list, ListenerAccess{name, describeConnect(e, p, hasPolicy), describeManage(e, p.settings, groups, hasPolicy)})
+		p, _ := planListener(e, s.sasl, nil, profiles)
+		l := listenerSummary{s: s, e: e, plan: p, terms: termsOf(e, &p)}
+		if s.policy != nil && s.policy.IsEnabled() && e.Str("role") != "inter-router" {
+			l.policy = s.policy
+		}
+		s.terms.put(l.terms)
+		all = append(all, l)
+	}
+	for _, l := range all {
+		list = append(list, ListenerAccess{fmt.Sprintf("%s (role %s)", hostPort(l.e), l.e.Str("role")), l.connect(), l.manage()})
 	}
 	return list
 }
 
-const ownAccountText = "root and the router's account on loopback without a login, and so the clients of a local proxy that runs as either"
+type listenerSummary struct {
+	s      *Server
+	e      *config.Entity
+	plan   listenerPlan
+	terms  *terms
+	policy *policy.Policy // nil unless vhost policy applies to the listener
+}
 
-func describeConnect(e *config.Entity, p listenerPlan, hasPolicy bool) string {
+const ownAccountText = "root and the router's account, on loopback and without a login (a local proxy that runs as one of them passes that right on to its clients)"
+
+func (l listenerSummary) connect() string {
+	e, settings := l.e, l.plan.settings
 	who := "any client, without a login"
 	switch {
-	case p.websocketRefusal != "":
+	case l.plan.websocketRefusal != "" && !e.Bool("console"):
 		return "HTTP clients only"
-	case e.Has("cluster") && p.profile != nil:
+	case e.Has("cluster") && l.plan.profile != nil:
 		return "the members of the cluster"
-	case e.IsForRouters() && !hasPolicy && len(e.Managers()) > 0:
+	case e.IsForRouters() && l.policy == nil && len(e.Managers()) > 0:
 		who = "as a router, " + describeUsers(e.Managers())
-	case e.IsForRouters() && p.settings.AuthenticatePeer && hasPolicy:
-		who = "as a router, any user who logs in"
-	case e.IsForRouters() && p.settings.AuthenticatePeer:
+	case e.IsForRouters() && settings.AuthenticatePeer && l.refusesAllLogins():
+		return "no router, because applications log in the same way: list the routers' accounts in managers"
+	case e.IsForRouters() && settings.AuthenticatePeer && l.policy == nil && l.s.policy != nil && l.s.policy.IsEnabled():
 		who = "as a router, any user who logs in and whom no policy group restricts"
+	case e.IsForRouters() && settings.AuthenticatePeer:
+		who = "as a router, any user who logs in"
 	case e.IsForRouters() && e.InvitesAnonymous():
 		who = "as a router, any peer, without a login"
 	case e.IsForRouters() && e.TrustsOwnAccount():
 		return "as a router, only " + ownAccountText
 	case e.IsForRouters():
 		return "no router: set up a login, or set authenticatePeer to no"
-	case p.settings.AuthenticatePeer:
+	case settings.AuthenticatePeer:
 		who = "any user who logs in"
 	}
-	where := map[bool]string{true: ", from this machine", false: ", from any machine"}[e.OnLoopback()]
-	if p.settings.RequireSSL || p.settings.RequireEncryption {
-		where += ", with TLS"
+	who += map[bool]string{true: ", from this machine", false: ", from any machine"}[e.OnLoopback()]
+	if settings.RequireSSL || settings.RequireEncryption {
+		who += ", with TLS"
 	}
-	if hasPolicy {
-		where += ", if the policy admits it"
+	if l.policy != nil {
+		who += ", if the policy admits it"
 	}
-	return who + where
+	return who
 }
 
-func describeManage(e *config.Entity, settings security.ListenerSettings, groups []string, hasPolicy bool) string {
+// refusesAllLogins reports whether a listener for routers has no login that is not also one of applications.
+func (l listenerSummary) refusesAllLogins() bool {
+	mechanisms := strings.ToUpper(l.plan.settings.SASLMechanisms)
+	if l.s.policy == nil || l.s.policy.IsEnabled() || strings.Contains(mechanisms, sasl.External) || l.plan.settings.TokenIssuer != "" {
+		return false
+	}
+	o := l.terms.options
+	o.SASL, o.Authenticated = sasl.Plain, true
+	return l.s.isApplicationsLogin(l.terms, &o)
+}
+
+func (l listenerSummary) manage() string {
+	e := l.e
 	switch {
-	case e.Str("role") == "broker", isHTTP(e) && !e.Bool("websockets") && !e.Bool("console"):
+	case e.Str("role") == "broker", !servesAMQP(e):
 		return "no client"
-	case e.IsForRouters() && !hasPolicy:
+	case l.policy == nil && e.IsForRouters():
 		return "every router that connects"
+	case l.policy == nil && slices.Contains(e.Managers(), "*"):
+		return "every client that connects"
 	}
 	var who []string
-	if len(e.Managers()) > 0 {
-		who = append(who, describeUsers(e.Managers()))
+	if users := slices.DeleteFunc(e.Managers(), func(user string) bool { return !l.canManageAs(user) }); len(users) > 0 {
+		who = append(who, describeUsers(users))
 	}
-	who = append(who, groups...)
+	who = append(who, l.managingGroups()...)
 	if e.Bool("multiTenant") {
 		who = append(who, "a tenant that may use its whole address space, within that space")
 	}
-	if e.TrustsOwnAccount() && !settings.AuthenticatePeer {
+	if e.TrustsOwnAccount() && l.canManageAs(sasl.AnonymousUser) {
 		who = append(who, ownAccountText)
 	}
 	switch {
-	case len(who) == 0 && hasPolicy:
-		return "no client: set managementScope in a group"
+	case l.policy != nil:
+		return cmp.Or(strings.Join(who, "; "), "no client: that needs a group with managementScope, allowDynamicSource and $management among its targets")
 	case len(who) == 0:
-		return "no client, but all may look: set managers, or add a listener with host 127.0.0.1"
-	case hasPolicy:
-		return strings.Join(who, "; ") + "; each as far as its group allows"
+		return "no client, but all have read-only access: set managers, or add a listener with host: 127.0.0.1 and authenticatePeer: no"
 	}
-	return strings.Join(who, "; ") + "; other clients may look"
+	return strings.Join(who, "; ") + "; other clients have read-only access"
+}
+
+// canManageAs reports whether a user who has a grant can connect to the listener and make a change. Under a
+// policy, that depends on the group in the vhost that the tools get.
+func (l listenerSummary) canManageAs(user string) bool {
+	isAnonymous, settings := user == sasl.AnonymousUser, l.plan.settings
+	passwords, tokens := l.s.sasl.Accepts(settings)
+	hasLogin := passwords || tokens || settings.SASLPlugin != "" || strings.Contains(strings.ToUpper(settings.SASLMechanisms), sasl.External)
+	switch {
+	case user == "*":
+		return true
+	case isAnonymous && settings.AuthenticatePeer, !isAnonymous && !hasLogin:
+		return false
+	case l.policy == nil:
+		return true
+	}
+	rights := l.policy.RightsOf(cmp.Or(l.e.Str("policyVhost"), l.e.Str("host")), user)
+	return (rights == nil && tokens && !isAnonymous) || (rights != nil && rights.ReachesAgent(user)) // a token may select a group
 }
 
 func describeUsers(managers []string) string {
 	if slices.Contains(managers, "*") {
-		return "every client"
+		return "any peer"
 	}
-	return "the users " + strings.Join(managers, ", ")
+	var parts []string
+	if users := slices.DeleteFunc(slices.Clone(managers), func(user string) bool { return user == sasl.AnonymousUser }); len(users) > 0 {
+		parts = append(parts, "the users '"+strings.Join(users, "', '")+"'")
+	}
+	if slices.Contains(managers, sasl.AnonymousUser) {
+		parts = append(parts, "peers without a login")
+	}
+	return strings.Join(parts, " and ")
 }
 
-// managingGroups names the groups that a listener's peers can be in, and that may change the router.
-// hasPolicy says whether vhost policy applies to the listener.
-func managingGroups(cfg *config.Config, listener *config.Entity) (groups []string, hasPolicy bool) {
-	if !cfg.Policy().Bool("enableVhostPolicy") || listener.Str("role") == "inter-router" {
-		return nil, false
+// managingGroups names the groups that the listener's peers can be in, and that may change the router.
+func (l listenerSummary) managingGroups() (names []string) {
+	if l.policy == nil {
+		return nil
 	}
-	vhosts := cfg.Of("vhost")
-	if i := slices.IndexFunc(vhosts, func(v *config.Entity) bool { return v.Str("hostname") == listener.Str("policyVhost") }); i >= 0 {
-		vhosts = vhosts[i : i+1]
-	}
-	for _, v := range vhosts {
-		for _, g := range v.VhostGroups() {
-			isGranted := g.NamesManagement() || (g.ListsAgent() && listener.Str("role") != "edge")
-			if isGranted && g.Name != "$connector" && g.Bool("allowManagementChanges") && g.Choice("managementScope") != "none" {
-				groups = append(groups, fmt.Sprintf("group '%s' of vhost '%s'", g.Name, v.Str("hostname")))
-			}
+	l.policy.EachGroup(l.e.Str("policyVhost"), func(vhost string, r *router.Rights) {
+		r = l.s.withoutSiteGrant(&router.Opening{Vhost: l.e.Str("policyVhost")}, vhost, r)
+		if (r.NamesManagement || (r.ListsAgent && l.e.Str("role") != "edge")) && r.ReachesAgent("") {
+			names = append(names, r.Group)
 		}
-	}
-	return groups, true
+	})
+	return names
 }

@@ -87,7 +87,7 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 	for _, e := range cfg.Entities {
 		switch e.Type.Name {
 		case "listener":
-			p, _ := planListener(e, sasl, profiles) // validateConfig has ruled out an error
+			p, _ := planListener(e, sasl, nil, profiles) // validateConfig has ruled out an error
 			if why := listenerCannotListen(p.settings, sasl); why != "" {
 				remark(e, "", "%s: it does not listen: %s", hostPort(e), why)
 			} else if why := listenerRefusal(p.settings, sasl); why != "" {

@@ -114,8 +114,9 @@ func handshakeTimeout(e *config.Entity) time.Duration {
 	return defaultHandshakeTimeout
 }
 
-// listenerSecurity returns a listener's effective settings for logins and TLS.
-func listenerSecurity(e *config.Entity, sasl *security.SASL) security.ListenerSettings {
+// listenerSecurity returns a listener's effective settings for logins and TLS. It requires a login if any
+// of the SASL configurations sets one up.
+func listenerSecurity(e *config.Entity, sasl ...*security.SASL) security.ListenerSettings {
 	l := security.ListenerSettings{
 		SASLMechanisms:    e.Str("saslMechanisms"),
 		RequireEncryption: e.Bool("requireEncryption"),
@@ -125,8 +126,7 @@ func listenerSecurity(e *config.Entity, sasl *security.SASL) security.ListenerSe
 		TokenIssuer:       e.Str("tokenIssuer"),
 		HTTP:              isHTTP(e),
 	}
-	passwords, _ := sasl.Accepts(l)
-	l.AuthenticatePeer = e.RequiresLogin(passwords)
+	l.AuthenticatePeer = e.RequiresLogin(slices.ContainsFunc(sasl, func(s *security.SASL) bool { return s != nil && s.SetsUpPasswords(l) }))
 	l.LoginIsImplied = l.AuthenticatePeer && !e.IsGiven("authenticatePeer")
 	return l
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net"
@@ -23,8 +22,8 @@ import (
 // The terms of a listener are the settings that decide on its peers' rights.
 type terms struct {
 	options    router.ConnOptions
-	ownAccount bool // the listener recognizes the router's own account
-	issuer     string
+	ownAccount bool                     // the listener recognizes the router's own account
+	servesAMQP bool                     // false for a listener that has only probes, metrics and files
 	profile    func() *security.Profile // nil without TLS
 }
 
@@ -38,16 +37,27 @@ type listenerTerms struct {
 // applyTerms adds the grants of a new listener to its plan, and applies them to the open connections of
 // a listener that it replaces.
 func (s *Server) applyTerms(e *config.Entity, p *listenerPlan) {
+	s.terms.put(termsOf(e, p))
+	s.router.ReviewAdmissions()
+}
+
+// termsOf adds a listener's grants to its plan, and returns its terms.
+func termsOf(e *config.Entity, p *listenerPlan) *terms {
 	identity, _ := config.Identity(e, nil)
 	p.options.Granted = router.ListenerGrants{
 		Listener: identity, NeedsLogin: p.settings.AuthenticatePeer, NeedsTLS: p.settings.RequireSSL || p.settings.RequireEncryption,
 		Managers: e.Managers(), Anonymous: e.InvitesAnonymous(), UserIDProxy: e.Bool("allowUserIdProxy"),
+		Mechanisms: strings.Fields(strings.ToUpper(p.settings.SASLMechanisms)), Profile: p.settings.SSLProfile, Issuer: p.settings.TokenIssuer, Plugin: p.settings.SASLPlugin,
 	}
-	if e.Has("cluster") && p.profile != nil { // its TLS admits only the members
+	p.options.Granted.Origins, _ = e.AllowedOrigins() // validated with the configuration
+	if e.Has("cluster") && p.profile != nil {         // its TLS admits only the members
 		p.options.Granted.Managers = []string{"*"}
 	}
-	s.terms.put(&terms{p.options, e.TrustsOwnAccount(), p.settings.TokenIssuer, p.profile})
-	s.router.ReviewAdmissions()
+	return &terms{p.options, e.TrustsOwnAccount(), servesAMQP(e), p.profile}
+}
+
+func servesAMQP(e *config.Entity) bool {
+	return !isHTTP(e) || e.Bool("websockets") || e.Bool("console")
 }
 
 func (l *listenerTerms) put(t *terms) {
@@ -94,12 +104,33 @@ func (s *Server) admitPeer(o *router.Opening) router.Admission {
 		return router.Admission{Refused: told + why, Told: &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: told}}
 	}
 	a := s.policy.Admit(o)
-	byPolicy := a.Outdated
-	a.Outdated = func() string {
-		told, why := s.listenerRefusalOf(o)
-		return cmp.Or(told+why, byPolicy())
+	a.Rights = s.withoutSiteGrant(o, a.Vhost, a.Rights)
+	byPolicy, vhost := a.Review, a.Vhost
+	a.Review = func() (string, *router.Rights) {
+		if told, why := s.listenerRefusalOf(o); told != "" {
+			return told + why, nil
+		}
+		outdated, wider := byPolicy()
+		return outdated, s.withoutSiteGrant(o, vhost, wider)
 	}
 	return a
+}
+
+// withoutSiteGrant returns the rights of a client that has selected the vhost of an edge listener by its host
+// name. Sites have had $management among their targets for their link routes, so that item grants nothing there.
+func (s *Server) withoutSiteGrant(o *router.Opening, vhost string, r *router.Rights) *router.Rights {
+	if r == nil || !r.ListsAgent || o.Vhost != "" || !s.isOfSites(vhost) {
+		return r
+	}
+	narrowed := *r
+	narrowed.ListsAgent = false
+	return &narrowed
+}
+
+// isOfSites reports whether a vhost other than the default is the policyVhost of an edge listener.
+func (s *Server) isOfSites(vhost string) bool {
+	namesIt := func(t *terms) bool { return t.options.Role == router.RoleEdge && t.options.PolicyVhost == vhost }
+	return vhost != "" && vhost != s.policy.DefaultVhost() && slices.ContainsFunc(s.terms.all(), namesIt)
 }
 
 // listenerRefusalOf returns why a peer cannot have the rights with which it has connected: the text that it
@@ -117,6 +148,7 @@ func (s *Server) listenerRefusalOf(o *router.Opening) (told, why string) {
 	case was.Role != is.Role, was.PolicyVhost != is.PolicyVhost, was.MultiTenant != is.MultiTenant,
 		!was.HasLoggedIn() && is.Granted.NeedsLogin && !was.Granted.NeedsLogin,
 		!was.Encrypted && is.Granted.NeedsTLS && !was.Granted.NeedsTLS,
+		!keepsLogin(was, &is.Granted),
 		was.IsManager() != now.IsManager(),
 		was.HasLoggedIn() && was.Granted.UserIDProxy != is.Granted.UserIDProxy:
 		return "the listener's settings have changed", ""
@@ -130,26 +162,63 @@ func (s *Server) listenerRefusalOf(o *router.Opening) (told, why string) {
 		return fmt.Sprintf("a router has all rights, and the user %s is not among the listener's managers", now.User), ""
 	case !now.HasLoggedIn():
 		return "", ""
+	case !s.policy.IsEnabled() && s.isApplicationsLogin(t, &now):
+		return fmt.Sprintf("a router has all rights, and applications log in like the user %s: list the routers' accounts in the listener's managers", now.User), ""
 	}
-	if group, isListed := s.policy.RestrictingGroup(o); group != "" && (isListed || s.isClientLogin(t, &now)) {
+	if group, isListed := s.policy.RestrictingGroup(o); group != "" && (isListed || s.isPolicyLogin(t, &now)) {
 		return fmt.Sprintf("a router has all rights, but the policy restricts the user %s: use another account, or list it in the listener's managers", now.User), " (" + group + ")"
 	}
 	return "", ""
 }
 
-// isClientLogin reports whether a listener to which the policy applies could take the same login as the
-// listener t has.
-func (s *Server) isClientLogin(t *terms, o *router.ConnOptions) bool {
+// keepsLogin reports whether a listener's later section still takes the way in which a peer has got in.
+func keepsLogin(o *router.ConnOptions, is *router.ListenerGrants) bool {
+	was := &o.Granted
+	isRemoved := func(origin string) bool {
+		return !slices.Contains(is.Origins, origin) && !slices.Contains(is.Origins, "*")
+	}
+	switch {
+	case o.SASL != "" && len(is.Mechanisms) > 0 && !slices.Contains(is.Mechanisms, o.SASL) && !slices.Equal(was.Mechanisms, is.Mechanisms):
+		return false
+	case o.Token != nil:
+		return was.Issuer == is.Issuer
+	case o.HasLoggedIn() && o.SASL != sasl.External:
+		return was.Plugin == is.Plugin
+	case o.IsRelayed && slices.ContainsFunc(was.Origins, isRemoved):
+		return false
+	}
+	return o.SASL != sasl.External || was.Profile == is.Profile
+}
+
+// sharesLogin reports whether the credentials with which a peer has logged in at the listener t are valid at
+// another listener too.
+func (t *terms) sharesLogin(o *router.ConnOptions, other *terms) bool {
+	switch {
+	case o.Token != nil:
+		return other.options.Granted.Issuer == t.options.Granted.Issuer
+	case o.SASL == sasl.External:
+		return t.profile != nil && other.profile != nil && t.profile().SharesCA(other.profile())
+	}
+	return true
+}
+
+// isPolicyLogin reports whether a router's credentials are also valid at a listener to which the policy applies.
+func (s *Server) isPolicyLogin(t *terms, o *router.ConnOptions) bool {
 	return slices.ContainsFunc(s.terms.all(), func(other *terms) bool {
-		switch {
-		case other.options.Role == router.RoleInterRouter:
-			return false
-		case o.Token != nil:
-			return other.issuer == t.issuer
-		case o.SASL == sasl.External:
-			return t.profile != nil && other.profile != nil && t.profile().SharesCA(other.profile())
-		}
-		return true
+		return other.options.Role != router.RoleInterRouter && t.sharesLogin(o, other)
+	})
+}
+
+// isApplicationsLogin reports whether a router's token or password is also valid at a listener that requires
+// a login from applications. Certificates and Cyrus databases do not count, because files of Qpid Dispatch
+// share them on purpose.
+func (s *Server) isApplicationsLogin(t *terms, o *router.ConnOptions) bool {
+	if o.Token == nil && (o.SASL == sasl.External || s.cfg.Router().Str("usersFile") == "") {
+		return false
+	}
+	return slices.ContainsFunc(s.terms.all(), func(other *terms) bool {
+		asClient := router.ConnOptions{Security: o.Security, Granted: other.options.Granted}
+		return !other.options.Role.OfRouters() && other.servesAMQP && asClient.Granted.NeedsLogin && !asClient.IsListed() && t.sharesLogin(o, other)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/config"
+	"qdrouter/internal/bearer"
 	"qdrouter/router"
 	"qdrouter/security"
 )
@@ -126,9 +127,10 @@ func connectorToListener(r *testServer, listener string, more ...string) string 
 func TestWhoMayJoinAsARouter(t *testing.T) {
 	t.Parallel()
 	policy := defaultVhost(groupOf("app", `"sources": "orders"`), groupOf("admin", `"sources": "*", "targets": "*", "managementScope": "network"`))
+	users := usersOf(t, "app")
 	const stranger, ownAccount = "a stranger", "the own account"
 	for _, tt := range []struct {
-		listener, policy string
+		listener, policy string // policy may be any further sections
 		peer             string // a user's name, or one of the constants
 		refusal          string
 	}{
@@ -140,15 +142,20 @@ func TestWhoMayJoinAsARouter(t *testing.T) {
 		{"role: inter-router\nsaslMechanisms: ANONYMOUS", "", stranger, ""},
 		{"role: inter-router\nauthenticatePeer: no\nmanagers: hub", "", stranger, "managers"},
 		{"role: inter-router", "", "app", ""},
+		{"role: edge", loginListener("apps", "managers: admin"), "app", "applications log in like the user app"},
+		{"role: edge", loginListener("apps", "managers: admin"), "admin", ""},
+		{"role: edge\nmanagers: hub", loginListener("apps"), "hub", ""},
 		{"role: inter-router", policy, "app", "the policy restricts the user app"},
 		{"role: inter-router\nmanagers: app", policy, "app", ""},
 		{"role: inter-router", policy, "admin", ""},
+		{"role: inter-router", policy + section("vhost", "hostname: local", "allowUnknownUser: yes",
+			`groups: {`+"\n"+`"$default": {"remoteHosts": "127.0.0.1", "sources": "*", "targets": "*", "managementScope": "network"}`+"\n}"), "app", "the policy restricts"},
 		{"role: inter-router", policy, "hub", ""},
 		{"role: edge\nmanagers: hub", "", "app", "managers"},
 		{"role: edge\nmanagers: hub", policy, "app", ""},
 	} {
-		r := start(t, section("router", "mode: interior", "id: A")+tt.policy+section("listener", "name: routers", "port: 0", "host: 127.0.0.1", tt.listener))
-		o := r.terms.all()[0].options
+		r := start(t, section("router", "mode: interior", "id: A", users)+tt.policy+section("listener", "name: routers", "port: 0", "host: 127.0.0.1", tt.listener))
+		o := r.terms.of(&router.ConnOptions{Name: "routers", Granted: router.ListenerGrants{Listener: "?"}}).options
 		if o.OwnAccount, o.User = tt.peer == ownAccount, "anonymous"; tt.peer != ownAccount && tt.peer != stranger {
 			o.Security = router.Security{SASL: "PLAIN", User: tt.peer, Authenticated: true}
 		}
@@ -160,7 +167,7 @@ func TestWhoMayJoinAsARouter(t *testing.T) {
 	}
 }
 
-// SEC 10.4: a connection ends if a new one would get other rights, and only then.
+// SEC 10.4: a connection gains further addresses in place, and ends if it loses a right.
 func TestAccessFollowsTheFiles(t *testing.T) {
 	t.Parallel()
 	users := section("router", usersOf(t, "narrowed", "widened", "removed", "demoted", "steady"))
@@ -168,10 +175,11 @@ func TestAccessFollowsTheFiles(t *testing.T) {
 	r := start(t, users+loginListener("L", "managers: demoted")+
 		defaultVhost(groupOf("narrowed", `"sources": "*"`), groupOf("widened", orders), groupOf("removed", orders), groupOf("demoted", orders), groupOf("steady", orders)))
 	ended := map[string]<-chan struct{}{}
-	for _, user := range []string{"steady", "narrowed", "widened", "removed", "demoted"} { // the oldest connection would be closed first
-		_, ended[user] = r.logIn(t, "L", user)
+	clients := map[string]*guardedClient{}
+	for _, user := range []string{"steady", "widened", "narrowed", "removed", "demoted"} { // the oldest connection would be closed first
+		clients[user], ended[user] = r.logIn(t, "L", user)
 	}
-	r.mustReload(users + loginListener("L") + defaultVhost(groupOf("narrowed", orders), groupOf("widened", `"sources": "*"`), groupOf("demoted", orders),
+	r.mustReload(users + loginListener("L") + defaultVhost(groupOf("narrowed", orders), groupOf("widened", `"sources": "more, orders"`), groupOf("demoted", orders),
 		groupOf("steady", orders+`, "maxConnectionsPerUser": 0, "maxMessagesPerSecond": 5`)))
 	hasEnded := func(user string) bool {
 		select {
@@ -181,11 +189,97 @@ func TestAccessFollowsTheFiles(t *testing.T) {
 			return false
 		}
 	}
-	for _, user := range []string{"narrowed", "widened", "removed", "demoted"} {
+	for _, user := range []string{"narrowed", "removed", "demoted"} {
 		eventually(t, "the end of the connection of "+user, func() bool { return hasEnded(user) })
 	}
-	if n := strings.Count(r.logText(), "reconnects with its present rights"); hasEnded("steady") || n != 4 {
-		t.Errorf("%d connections were closed, want 4:\n%s", n, r.logText())
+	if n := strings.Count(r.logText(), "reconnects with its present rights"); hasEnded("steady") || n != 3 {
+		t.Errorf("%d connections were closed, want 3:\n%s", n, r.logText())
+	}
+	if _, err := clients["widened"].session.NewReceiver(t.Context(), "more", nil); err != nil {
+		t.Errorf("the open connection has not gained a source: %v", err)
+	}
+	r.mustReload(users + loginListener("L") + defaultVhost(groupOf("widened", orders), groupOf("steady", orders)))
+	eventually(t, "the end of the connection that has lost its new source", func() bool { return hasEnded("widened") })
+}
+
+func TestWhichChangesOfAListenerEndALogin(t *testing.T) {
+	was := router.ListenerGrants{Profile: "p", Issuer: "corp", Origins: []string{"https://a", "https://b"}}
+	peers := map[string]router.ConnOptions{
+		"password":    {Security: router.Security{SASL: "PLAIN", Authenticated: true}},
+		"certificate": {Security: router.Security{SASL: "EXTERNAL", Authenticated: true}},
+		"token":       {Security: router.Security{SASL: "XOAUTH2", Authenticated: true}, Token: new(bearer.Login)},
+		"page":        {IsRelayed: true},
+	}
+	for ended, change := range map[string]func(*router.ListenerGrants){
+		"":               func(g *router.ListenerGrants) { g.Origins = []string{"*"} },
+		"certificate":    func(g *router.ListenerGrants) { g.Profile = "other" },
+		"token":          func(g *router.ListenerGrants) { g.Issuer = "" },
+		"password":       func(g *router.ListenerGrants) { g.Plugin = "service" },
+		"page":           func(g *router.ListenerGrants) { g.Origins = g.Origins[:1] },
+		"password token": func(g *router.ListenerGrants) { g.Mechanisms = []string{"EXTERNAL"} },
+	} {
+		is := was
+		change(&is)
+		for name, o := range peers {
+			if o.Granted = was; keepsLogin(&o, &is) == strings.Contains(ended, name) {
+				t.Errorf("%+v: the %s is kept: %t", is, name, keepsLogin(&o, &is))
+			}
+		}
+	}
+}
+
+// A site's account must not turn the target $management of its group into a grant, by choosing a listener for clients.
+func TestSitesTargetGrantsNothingToAClient(t *testing.T) {
+	t.Parallel()
+	r := start(t, section("router", "mode: interior", "id: A", usersOf(t, "shop"))+loginListener("L")+loginListener("uplinks", "role: edge", "policyVhost: sites")+
+		section("vhost", "hostname: sites", "groups: {\n"+groupOf("shop", `"targets": "$management"`)+"\n}"))
+	conn, err := r.client("L", &goamqp.ConnOptions{HostName: "sites", SASLType: goamqp.SASLTypePlain("shop", "secret")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &guardedClient{t: t, ctx: t.Context(), session: must(conn.NewSession(t.Context(), nil))(t)}
+	if may := c.mayAt(addressed, "$management"); may != "nothing" {
+		t.Errorf("the site's account may %s", may)
+	}
+}
+
+// SEC 10.4: a reload also applies to a connection that a rate limit has delayed.
+func TestDelayedConnectionLosesARemovedRight(t *testing.T) {
+	t.Parallel()
+	conf := func(sources string) string {
+		return listenerL + defaultVhost(groupOf("anonymous", `"maxConnectionsPerSecond": 1, "sources": "`+sources+`"`))
+	}
+	r := start(t, conf("payroll"))
+	ended := make(chan struct{}, 3)
+	for range cap(ended) {
+		go func() {
+			if conn, err := r.client("l", nil); err == nil {
+				<-conn.Done()
+			}
+			ended <- struct{}{}
+		}()
+	}
+	eventually(t, "three admissions", func() bool { return r.policy.Vhosts()[0].Approved+r.policy.Vhosts()[0].Denied == 3 })
+	r.mustReload(conf("orders"))
+	eventually(t, "the end of all three connections", func() bool { return len(ended) == cap(ended) })
+}
+
+// MG 9: a link route with a wildcard leaves the router's agent alone.
+func TestWildcardRouteLeavesTheAgent(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+section("linkRoute", "pattern: *", "direction: in", "containerId: absent"))
+	if c, _ := r.logIn(t, "l", ""); c.mayAt(addressed, "$management") != "change" {
+		t.Error("the link route has taken $management")
+	}
+}
+
+// SEC 4.8: a users file takes effect at a restart, and the listener that arrives with it must not be open until then.
+func TestListenerWaitsForItsUsers(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL)
+	r.reloadText(section("router", usersOf(t, "app")) + listenerL + section("listener", "name: new", "host: 127.0.0.1", "port: 0"))
+	if !r.listenerNamed("new").requiresLogin {
+		t.Error("the new listener admits anonymous clients")
 	}
 }
 
@@ -209,12 +303,14 @@ func TestCheckSaysWhoMayConnectAndManage(t *testing.T) {
 	t.Parallel()
 	policy := defaultVhost(groupOf("app", `"targets": "*"`), groupOf("ops", `"targets": "$management"`))
 	for _, tt := range []struct{ listener, policy, connect, manage string }{
-		{"port: 1", "", "any client, without a login, from any machine", "no client, but all may look"},
-		{"host: 127.0.0.1", "", "from this machine", "root and the router's account on loopback without a login, and so the clients of a local proxy"},
+		{"port: 1", "", "any client, without a login, from any machine", "no client, but all have read-only access"},
+		{"host: 127.0.0.1", "", "from this machine", "root and the router's account, on loopback and without a login (a local proxy"},
+		{"host: 127.0.0.1", policy, "if the policy admits it", "group 'ops' of vhost '$default'$"},
+		{"console: yes\nwebsockets: no\nmanagers: root", "", "any client, without a login", "no client"},
 		{"authenticatePeer: no", "", "from any machine", "root and the router's account"},
 		{"host: 127.0.0.1\nproxyProtocolFrom: 127.0.0.2", "", "any client", "no client"},
-		{"authenticatePeer: yes\nmanagers: alice, bob", "", "any user who logs in", "the users alice, bob; other clients may look"},
-		{"authenticatePeer: yes", policy, "if the policy admits it", "group 'ops' of vhost '$default'; each"},
+		{"saslMechanisms: EXTERNAL\nmanagers: CN=alice,O=Example, bob,CN=carol, O=A\\\\, Inc", "", "any user who logs in", `the users 'CN=alice,O=Example', 'bob', 'CN=carol', 'O=A\, Inc'; other`},
+		{"authenticatePeer: yes", policy, "if the policy admits it", "group 'ops' of vhost '$default'$"},
 		{"role: inter-router", "", "as a router, only root", "every router"},
 		{"role: inter-router\nauthenticatePeer: no", policy, "as a router, any peer, without a login, from any machine", "every router"},
 	} {
@@ -222,7 +318,7 @@ func TestCheckSaysWhoMayConnectAndManage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := DescribeAccess(cfg)[0]; !strings.Contains(got.Connect, tt.connect) || !strings.HasPrefix(got.Manage, tt.manage) {
+		if got := DescribeAccess(cfg)[0]; !strings.Contains(got.Connect, tt.connect) || !strings.HasPrefix(got.Manage+"$", tt.manage) {
 			t.Errorf("%q: %+v, want %q and %q", tt.listener, got, tt.connect, tt.manage)
 		}
 	}

@@ -368,7 +368,7 @@ func (s *Server) CreateListener(e *config.Entity) error {
 	if why := brokerListenerFault(e); why != "" {
 		return errors.New(why)
 	}
-	p, err := planListener(e, s.sasl, s.profiles)
+	p, err := planListener(e, s.sasl, s.nextSASL.Load(), s.profiles)
 	if err != nil {
 		return err
 	}

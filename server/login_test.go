@@ -258,7 +258,6 @@ func TestVhostEnablesThePolicy(t *testing.T) {
 	}{
 		{vhost, "", true},
 		{vhost + "policy { enableVhostPolicy: no }", "", false},
-		{"", create, true},
 		{"policy { enableVhostPolicy: no }", create + ";delete --type vhost --name v", false},
 	} {
 		r := start(t, listenerL+tt.conf+"\n")

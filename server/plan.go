@@ -29,13 +29,13 @@ type listenerPlan struct {
 }
 
 // planListener derives the plan of a listener from its entity. Only invalid connection options are an error; other problems become
-// warnings.
-func planListener(e *config.Entity, sasl *security.SASL, profiles *profileSet) (listenerPlan, error) {
+// warnings. nextSASL, which may be nil, is the SASL configuration that a restart will put into force.
+func planListener(e *config.Entity, sasl, nextSASL *security.SASL, profiles *profileSet) (listenerPlan, error) {
 	options, err := listenerOptions(e)
 	if err != nil {
 		return listenerPlan{}, err
 	}
-	p := listenerPlan{options: options, settings: listenerSecurity(e, sasl)}
+	p := listenerPlan{options: options, settings: listenerSecurity(e, sasl, nextSASL)}
 	p.warnings = sasl.Warnings(p.settings)
 	if p.settings.SSLProfile != "" {
 		p.profile = profiles.resolver(p.settings.SSLProfile)

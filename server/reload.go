@@ -10,6 +10,7 @@ import (
 	"qdrouter/logging"
 	"qdrouter/management"
 	"qdrouter/router"
+	"qdrouter/security"
 )
 
 // maxListedChanges is the most changes that one log line names.
@@ -101,7 +102,12 @@ func (s *Server) loadForReload(load func() (*config.Config, error)) (own, cfg *c
 // apply puts a valid configuration into force. If it returns an error, nothing has changed. The caller
 // holds s.reloading.
 func (s *Server) apply(cfg *config.Config) (r ReloadResult, err error) {
+	// A new listener must not admit anonymous clients while the file's users wait for a restart.
+	rt := cfg.Router()
+	next, _, _ := security.LoadSASL(saslDir(rt), rt.Str("saslConfigName"), rt.Str("usersFile")) // holdRestart reports its error
+	former := s.nextSASL.Swap(next)
 	if r.Reload, err = s.agent.Reload(cfg); err != nil {
+		s.nextSASL.Store(former)
 		return r, err
 	}
 	r.Done = append(r.Done, s.serialChange(cfg)...)

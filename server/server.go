@@ -81,6 +81,7 @@ type Server struct {
 	profiles  *profileSet
 	certified certifiedPeers
 	logins    passwordLogins
+	nextSASL  atomic.Pointer[security.SASL] // of the file that was reloaded last; it takes effect at a restart
 	issuers   issuerSet
 	tracer    tracer
 

@@ -23,10 +23,7 @@ func IsOwnAccount(nc net.Conn) bool {
 	return found && (uid == 0 || uid == os.Geteuid())
 }
 
-// isOwnAccount reports whether the listener takes the peer of a new connection for the router's own account.
-func (in *Incoming) isOwnAccount(nc net.Conn) bool {
-	if r, ok := nc.(relay); ok && r.IsRelayed() {
-		return false
-	}
-	return in.OwnAccount != nil && in.OwnAccount(nc)
+func isRelayed(nc net.Conn) bool {
+	r, ok := nc.(relay)
+	return ok && r.IsRelayed()
 }

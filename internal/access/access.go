@@ -44,7 +44,7 @@ var All = Permissions{Scope: Network, Change: true, CloseConnections: true, Rout
 
 // UngrantedChange is the refusal for a client that may look, but has no grant to change the router.
 const UngrantedChange = "Your access is read-only, without browsing or taps. Add your user to the listener's attribute managers, " +
-	"or connect without a login, as root or as the router's account, to a listener with host 127.0.0.1"
+	"or connect without a login, as root or as the router's account, to a listener with host: 127.0.0.1 and authenticatePeer: no"
 
 // Withheld is a set of permissions that a requester lacks. It travels with a request to another
 // router, so its values are part of the protocol (MG 9).
@@ -140,6 +140,14 @@ func NamesAgent(to string) bool {
 // NamesRouterAgent reports whether a name is that of a router's agent, and not of a broker's, such as orders/$management.
 func NamesRouterAgent(name string) bool {
 	return NamesAgent(name) && (name[0] == '$' || strings.HasPrefix(name, "_local/") || NamesRouter(address.NameOf(name)))
+}
+
+// RoutesAgent reports whether a link route's pattern asks for the address of the router's agent. No other
+// route takes a link to a router's agent, whatever its wildcards match.
+func RoutesAgent(route address.Key) bool {
+	_, pattern, _ := route.Route()
+	tokens := pattern.Tokens()
+	return len(tokens) > 0 && tokens[0] == Agent
 }
 
 // ItemNamesAgent reports whether an item of a policy's targets spells out the name of a router's agent.

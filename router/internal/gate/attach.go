@@ -152,11 +152,7 @@ func (who Principal) CheckAttach(a *amqp.Attach, links int) Permit {
 		p.denied = cmp.Or(who.checkLinkLimit(a, links), who.checkClientID(a, false), unlisted)
 		p.deniedIfRouted = cmp.Or(who.checkClientID(a, true), who.checkRoutedWildcard(a, name), who.checkRoutedCoordinator(a))
 	}
-	if !access.NamesRouterAgent(name.String()) {
-		p.deniedIfRouted = cmp.Or(p.deniedIfRouted, who.checkRoutedAgent(a, name))
-	} else if who.checkRoutedAgent(a, name) != nil {
-		p.routable = false
-	}
+	p.deniedIfRouted = cmp.Or(p.deniedIfRouted, who.checkRoutedAgent(a, name))
 	reserved := slices.ContainsFunc([]string{t.Address, name.String(), p.name.String()}, isDirectoryAddress)
 	if p.denied == nil && reserved && (!isBrokerLink || (!who.Role.ofRouters() && who.Role != Broker) || t.Dynamic) {
 		p.denied = &Denial{Err: ErrForbidden}

@@ -143,11 +143,8 @@ func (who Principal) MayHaveLinks(host queuelink.Host, name string) bool {
 }
 
 // MayServeRoute reports whether the peer's link route may take a client's link. A restricted edge
-// router takes only links to the addresses that it may host. Only a manager takes those to a router's agent.
+// router takes only links to the addresses that it may host.
 func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
-	if who.IsIncoming && access.NamesRouterAgent(name.String()) && !who.Permissions().Change {
-		return false
-	}
 	if !who.Trust.IsConfined() {
 		return true
 	}
@@ -164,6 +161,9 @@ func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
 // MayRoute reports whether the peer may declare the link route key. A restricted edge router may
 // if its policy allows some link that the route matches.
 func (who Principal) MayRoute(key address.Key) bool {
+	if may := who.Permissions(); access.RoutesAgent(key) && (!may.Change || may.Scope != access.Network) {
+		return false
+	}
 	if who.Role == Client {
 		return who.mayRouteAsClient(key)
 	}

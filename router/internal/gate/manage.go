@@ -20,6 +20,7 @@ func (who Principal) Permissions() access.Permissions {
 			p.Scope = access.None
 		}
 	}
+	p.Change = p.Change && p.Scope != access.None
 	return p
 }
 
@@ -174,4 +175,11 @@ func (who Principal) checkOverhearing(home *address.Home, a *amqp.Attach, name a
 var errTenantAgent = &amqp.Error{
 	Condition:   amqp.ErrCondUnauthorizedAccess,
 	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
+}
+
+// ReachesAgent reports whether a group lets a user make management requests that change the router, if the
+// user has a grant.
+func (r *Rights) ReachesAgent(user string) bool {
+	isTarget := r.Targets.Has(access.Agent, user) || r.Targets.Has(access.LocalAgent, user)
+	return isTarget && r.DynamicSource && !r.ReadOnly && (!r.ManagementScope.Set || r.ManagementScope.V != access.None)
 }

@@ -87,15 +87,18 @@ func TestRequestsThatOnlyLook(t *testing.T) {
 
 // A client's own link route needs no grant, but must not reach beyond the client's addresses.
 func TestLinkRoutesOfAClientWithoutAGrant(t *testing.T) {
-	who := Principal{IsIncoming: true, Rights: &Rights{Sources: address.NewList([]string{"jobs*", "one/two"}), Targets: policyList("*")}}
+	who := Principal{Rights: &Rights{Sources: address.NewList([]string{"jobs*", "one/two"}), Targets: policyList("*")}}
 	for pattern, allowed := range map[string]bool{"jobs": true, "jobs.#": true, "one.two": true, "one.#": false, "payroll": false, "#": false, "*.jobs": false} {
 		if got := who.MayRoute(address.RouteKey(true, address.Pattern(pattern))); got != allowed {
 			t.Errorf("senders to %s: allowed %t", pattern, got)
 		}
 	}
-	stranger := Principal{IsIncoming: true}
-	if stranger.MayServeRoute(attachTo(amqp.RoleSender, access.Agent), address.NameOf(access.Agent)) {
-		t.Error("a client without a grant takes the requests for the router's agent")
+	all := policyList("*")
+	unmanaging := Principal{Role: Edge, Rights: &Rights{Sources: all, Targets: all, NamesManagement: true, ManagementScope: amqp.Some(access.None)}}
+	for _, who := range []Principal{{}, unmanaging} {
+		if who.MayRoute(address.RouteKey(true, access.Agent)) {
+			t.Errorf("%+v may take the requests for the router's agent", who)
+		}
 	}
 }
 
@@ -104,9 +107,6 @@ func TestClientThatOnlyLooksIsNotLinkRoutedToAnAgent(t *testing.T) {
 		who := Principal{IsManager: isManager}
 		if p := who.CheckAttach(attachTo(amqp.RoleSender, "far/$management"), 0); (p.deniedIfRouted == nil) != isManager {
 			t.Errorf("manager %t: a link route to far/$management gives %v", isManager, p.deniedIfRouted)
-		}
-		if p := who.CheckAttach(attachTo(amqp.RoleSender, "$management"), 0); p.IsRoutable() != isManager || p.Denied() != nil {
-			t.Errorf("manager %t: the link to $management is routable: %t, denied: %v", isManager, p.IsRoutable(), p.Denied())
 		}
 	}
 }

@@ -68,8 +68,8 @@ func DecodeRequest(message []byte) *Request {
 	return q
 }
 
-// DecodeReply returns nil unless message is a reply to a request with this id. A reply has no reply
-// address, whereas an interior router passes on no message of a restricted edge router without one.
+// DecodeReply returns nil unless message is a reply to a request with this id. A source sets no reply
+// address. A restricted edge router must set one in every such message, so it cannot forge a reply.
 func DecodeReply(message []byte, id string) *Reply {
 	if !bytes.Contains(message, []byte(id)) { // other messages are not worth decoding
 		return nil

@@ -1,7 +1,9 @@
 package access
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,8 +71,8 @@ func TestSiteNeedsOnlyItsApplicationsAddresses(t *testing.T) {
 	})
 }
 
-// EDGE 5.2b: the refusal of $management becomes a problem when the site has a link route to announce.
-func TestSiteWithALinkRouteReportsThatItNeedsManagement(t *testing.T) {
+// EDGE 5.2: a site announces a link route without any management rights.
+func TestSiteWithALinkRouteNeedsNoManagement(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		hub := Interior(t, "H", VhostPolicy)
@@ -81,8 +83,11 @@ func TestSiteWithALinkRouteReportsThatItNeedsManagement(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		DialAs(t, containers, "app")
 		time.Sleep(10 * time.Second)
-		if all := site.Problems(); !slices.ContainsFunc(all, func(p problem.Listed) bool { return p.Kind == problem.UplinkRefused }) {
-			t.Errorf("the problems are %v, want %s", all, problem.UplinkRefused)
+		if all := site.Problems(); slices.ContainsFunc(all, func(p problem.Listed) bool { return p.Kind == problem.UplinkRefused }) {
+			t.Errorf("the problems are %v", all)
+		}
+		if rows := hub.Query(t, "router.address", "name"); !strings.Contains(fmt.Sprint(rows), "site/routed") && !strings.Contains(fmt.Sprint(rows), "site.routed") {
+			t.Errorf("the hub has no link route to the site: %v", rows)
 		}
 	})
 }

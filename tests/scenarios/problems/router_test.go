@@ -389,9 +389,11 @@ func TestTenantReadsOnlyItsOwnProblems(t *testing.T) {
 func TestDoctorComparesMembers(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(*Router){
-		"ok +cluster members have the same":     func(*Router) {},
-		`warn.*C.*\(policy enableVhostPolicy\)`: func(r *Router) { r.ReplaceSection(LimitedPolicy("")[0], "") },
-		`warn.*C.*\(vhost extra\)`:              func(r *Router) { r.Sections = append(r.Sections, RouterVhost("extra", AnyAddress)) },
+		"ok +cluster members have the same": func(*Router) {},
+		`warn.*C.*\(policy enableVhostPolicy\)`: func(r *Router) {
+			r.ReplaceSection(LimitedPolicy("")[0], Section("policy", Attributes{"enableVhostPolicy": "no"}))
+		},
+		`warn.*C.*\(vhost extra\)`: func(r *Router) { r.Sections = append(r.Sections, RouterVhost("extra", AnyAddress)) },
 		`warn.*\(vhost limited groups \$default maxSenders\)`: func(r *Router) {
 			r.ReplaceSection(LimitedPolicy(`"maxSenders": 5`)[2], LimitedPolicy(`"maxSenders": 6`)[2])
 		},

@@ -28,27 +28,37 @@ import (
 type admission struct {
 	ca             testca.Pair // signs the certificates of both ends
 	own            tls.Certificate
-	password       string
+	user, password string
 	maxConnections int // the vhost's connection limit
 }
 
-// Certificates, CA, password and limits change repeatedly while clients are active. Connected clients are unaffected, and new
-// clients are checked against the current files. QDROUTER_FULL=1 makes 100 changes with 100 clients.
+// Certificates, a CA, a password and limits change repeatedly while clients are active. The connected clients, whose own CA and
+// password stay valid, are unaffected, and new clients are checked against the current files. QDROUTER_FULL=1 makes 100 changes with 100 clients.
 func TestRenewalUnderTraffic(t *testing.T) {
 	clients, changes := rig.Scale(20, 100), rig.Scale(20, 100)
 	dir := t.TempDir()
 	users, vhost := filepath.Join(dir, "users"), filepath.Join(dir, "v.json")
+	steadyCA := testca.New(t, "Steady CA")
+	steadyCA.Write(t, dir, "steady")
+	if err := security.AddUser(users, "steady", "secret"); err != nil {
+		t.Fatal(err)
+	}
 	renew := func(i, room int) admission {
-		a := admission{testca.New(t, "CA"), tls.Certificate{}, fmt.Sprint("secret", i), room}
+		a := admission{testca.New(t, "CA"), tls.Certificate{}, "app", fmt.Sprint("secret", i), room}
 		a.own = a.ca.For(t, "app").TLS()
-		a.ca.Write(t, dir, "ca")
+		a.ca.Write(t, dir, "current")
+		steady, err1 := os.ReadFile(dir + "/steady.pem")
+		current, err2 := os.ReadFile(dir + "/current.pem")
+		if err := errors.Join(err1, err2, os.WriteFile(dir+"/ca.pem", append(steady, current...), 0o600)); err != nil {
+			t.Fatal(err)
+		}
 		a.ca.Issue(t, x509.Certificate{DNSNames: []string{"localhost"}}).Write(t, dir, "server") // the files are replaced one at a time
 		change := security.ChangeUser
 		if i == 0 {
 			change = security.AddUser
 		}
 		text := fmt.Sprintf(`[["vhost", {"hostname": "v", "maxConnections": %d, "groups": {"$default": {
-			"users": "app", "remoteHosts": "*", "sources": "*", "targets": "*"}}}]]`, room)
+			"users": "app, steady", "remoteHosts": "*", "sources": "*", "targets": "*"}}}]]`, room)
 		if err := errors.Join(change(users, "app", a.password), os.WriteFile(vhost, []byte(text), 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -97,7 +107,7 @@ listener {
 		if err != nil {
 			return nil, err
 		}
-		conn, err := amqp.NewConn(ctx, nc, &amqp.ConnOptions{SASLType: amqp.SASLTypePlain("app", a.password)})
+		conn, err := amqp.NewConn(ctx, nc, &amqp.ConnOptions{SASLType: amqp.SASLTypePlain(a.user, a.password)})
 		if err != nil {
 			return nil, err
 		}
@@ -113,7 +123,7 @@ listener {
 	var stop atomic.Bool
 	var working sync.WaitGroup
 	for i := range clients {
-		conn, err := connect(now, here)
+		conn, err := connect(admission{now.ca, steadyCA.For(t, "steady").TLS(), "steady", "secret", 0}, here)
 		if err != nil {
 			t.Fatalf("client %d: %v", i, err)
 		}
@@ -154,8 +164,8 @@ listener {
 		}
 		elsewhere := fmt.Sprint("127.0.1.", i)
 		refused("one more than the vhost's limit", now, here, "amqp:resource-limit-exceeded")
-		refused("the old password", admission{now.ca, now.own, was.password, 0}, elsewhere, "SASL PLAIN auth failed")
-		refused("a certificate of the old CA", admission{now.ca, was.own, now.password, 0}, elsewhere, "remote error: tls")
+		refused("the old password", admission{now.ca, now.own, "app", was.password, 0}, elsewhere, "SASL PLAIN auth failed")
+		refused("a certificate of the old CA", admission{now.ca, was.own, "app", now.password, 0}, elsewhere, "remote error: tls")
 		refused("a client that trusts only the old CA", was, elsewhere, "failed to verify certificate")
 		for _, conn := range more {
 			conn.Close()

@@ -28,7 +28,7 @@ vhost {
     hostname: $default
     allowUnknownUser: yes
     groups: {
-        "staff": {"users": "corp:ann", "remoteHosts": "*", "targets": "*", "allowDynamicSource": true},
+        "staff": {"users": "corp:ann", "remoteHosts": "*", "targets": "*", "allowDynamicSource": true, "managementScope": "network"},
         "$default": {"remoteHosts": "*", "targets": "*", "maxMessagesPerSecond": 5}
     }
 }
