@@ -68,7 +68,7 @@ func TestWhichChangesLastThroughARestart(t *testing.T) {
 		for _, level := range []int{max(lastsFrom-1, noStore), lastsFrom} {
 			t.Run(requests, func(t *testing.T) {
 				t.Parallel()
-				conf := keptConf + "policy { enableVhostPolicy: no }\n" + map[int]string{withStore: "queue { name: stored }", withStateDir: section("router", "stateDir: "+t.TempDir())}[level]
+				conf := keptConf + map[int]string{withStore: "queue { name: stored }", withStateDir: section("router", "stateDir: "+t.TempDir())}[level]
 				r := start(t, conf)
 				want := r.sections()
 				requests := strings.ReplaceAll(requests, "DIR", t.TempDir())

@@ -287,6 +287,8 @@ func (x *socketTrial) run(attr string, c attributeCase, saslDir, profile string)
 	x.attrs = map[string]any{"name": trialName, "role": x.role, "host": "127.0.0.1", "port": "0"}
 	if x.entityType == "connector" {
 		x.attrs["port"] = port(x.peer.ln.Addr())
+	} else { // the router has passwords, and most trials do not log in
+		x.attrs["authenticatePeer"] = false
 	}
 	if x.http {
 		x.attrs["http"] = true
@@ -302,7 +304,7 @@ func (x *socketTrial) run(attr string, c attributeCase, saslDir, profile string)
 	if x.entityType == "connector" && x.role == "edge" {
 		mode = "edge"
 	}
-	conf := section("router", "id: R", "mode: "+mode, "saslConfigDir: "+saslDir) + listenerL + profile
+	conf := section("router", "id: R", "mode: "+mode, "saslConfigDir: "+saslDir) + strings.Replace(listenerL, "}", " authenticatePeer: no\n}", 1) + profile
 	if c.sections != nil {
 		conf += c.sections(x)
 	} else if x.role == "broker" {

@@ -109,7 +109,7 @@ func TestRouterStartedFromItsExportHasTheSameEntities(t *testing.T) {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
 			store := filepath.Join(t.TempDir(), "store")
-			r := Standalone(t, Section("policy", Attributes{"enableVhostPolicy": "no"}), Section("broker", Attributes{"dataDir": store}), QueueSection("filed"), MemoryQueueSection("dropped"),
+			r := Standalone(t, Section("broker", Attributes{"dataDir": store}), QueueSection("filed"), MemoryQueueSection("dropped"),
 				Section("address", Attributes{"prefix": "filed.too"}), Section("policy", Attributes{"maxConnections": 99, "enableVhostPolicy": "no"}),
 				Section("console", Attributes{"proxy": "p", "home": "h"}))
 			Start(r)
@@ -202,7 +202,7 @@ func TestBridgeKeepsItsConnectorThroughARestart(t *testing.T) {
 	t.Parallel()
 	first, second := NewRouter(t, "host1", "standalone", []string{StoreSection(t)}), NewRouter(t, "host2", "standalone", []string{StoreSection(t)})
 	Start(first, second)
-	mustManage(first, `[{"type": "replicationSource", "name": "events", "bridgeUser": "anonymous"}, {"type": "queue", "name": "q", "generateQueueEvents": 2}]`, "create", "--stdin")
+	mustManage(first, `[{"type": "replicationSource", "name": "events"}, {"type": "queue", "name": "q", "generateQueueEvents": 2}]`, "create", "--stdin")
 	mustManage(second, "", "create", "--type", "connector", "name=to-first", "role=route-container", fmt.Sprint("port=", first.Clients))
 	mustManage(second, "", "create", "--type", "replicationBridge", "name=bridge", "source=events", "connector=to-first")
 	first.Publish("q", "a")
