@@ -21,6 +21,11 @@ func extraVhost(name, more string) string {
 		`"apps": {"users": "app", "remoteHosts": "*", "sources": "orders", "managementScope": "none"}`+"\n }\n}\n"+more)
 }
 
+// extraListener returns the values of a network whose extraConfig has a listener with the routers' TLS profile.
+func extraListener(role string) string {
+	return fmt.Sprintf("replicas: 2\nextraConfig: %q\n", "listener {\n port: 9000\n role: "+role+"\n sslProfile: network-tls\n}")
+}
+
 func TestChartRefusesIneffectiveAccessValues(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
@@ -67,7 +72,12 @@ func TestChartAccessValues(t *testing.T) {
 		{"console: {enabled: true}", "listener console", "host", "127.0.0.1"},
 		{"{}", "listener monitor", "metrics", "true"},
 		{"{}", "vhost operators", "groups", "managementScope:network"},
-		{"{replicas: 2}", "listener routers", "managers", "*"},
+		{"{replicas: 2}", "listener routers", "managers", "<nil>"}, // release 0.5.0 refuses the attribute
+		{"{replicas: 3, queues: {persistent: true}, tls: {secretName: t}}", "listener routers", "managers", "<nil>"},
+		{extraListener("inter-router"), "listener routers", "managers", "<nil>"},
+		{extraListener("edge"), "listener routers", "managers", "*"},
+		{`{replicas: 2, extraConfig: "sslProfile {\n name: a\n caCertFile: /etc/qdrouter/network/ca.crt\n}"}`, "listener routers", "managers", "*"},
+		{extraListener("edge") + "network: {managers: CN=hub}", "listener routers", "managers", "CN=hub"},
 		{"users: {secretName: u}", "vhost clients", "groups", "allowUserIdProxy:false"},
 		{behindProxy, "listener clients", "saslMechanisms", "PLAIN"},
 		{behindProxy, "listener console", "saslMechanisms", "PLAIN"},

@@ -22,11 +22,16 @@ namespace, unless the Service is meant for clients outside the cluster. */}}
 {{- end }}
 
 {{- /* What extraConfig says about policy, as a JSON map. "vhosts" has the names of its vhosts, and "policy" its policy section.
-"selects" is true if one of its listeners or connectors can select a vhost that is not the chart's. */}}
+"selects" is true if one of its listeners or connectors can select a vhost that is not the chart's.
+"sharesCA" is true if it trusts the network's CA for other peers than routers, so that the policy would refuse the routers' certificate. */}}
 {{- define "qdrouter.extraPolicy" -}}
 {{- $found := dict "vhosts" list }}
 {{- $text := regexReplaceAll "#.*" (.Values.extraConfig | default "") "" }}
 {{- range regexReplaceAll `(?m)^\s*([\w-]+)[ \t]*\{` $text "#${1} {" | splitList "#" }}
+{{- $isForClients := and (hasPrefix "listener {" .) (not (regexMatch `role\s*:\s*inter-router` .)) }}
+{{- if or (and $isForClients (regexMatch `(?i)ssl-?profile\s*:\s*network-tls([\s,;}]|$)` .)) (contains "/etc/qdrouter/network/ca.crt" .) }}
+{{- $_ := set $found "sharesCA" true }}
+{{- end }}
 {{- if hasPrefix "vhost {" . }}
 {{- $name := regexFind `[\s{,](hostname|id)\s*:\s*[^\s,}]+` . | splitList ":" | last | trim }}
 {{- $_ := set $found "vhosts" (append $found.vhosts $name) }}
