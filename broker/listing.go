@@ -165,6 +165,7 @@ func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscr
 			default:
 				all = append(all, queuelink.Subscription{
 					Client: client, Topic: address.Plain(s.Topic), Selector: s.Selector, NoLocal: s.NoLocal, Shared: s.Shared, User: user, Grant: grant,
+					Site: n.subscription.owner().Site(),
 				})
 			}
 		}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 
 	"qdrouter/amqp"
@@ -19,6 +20,15 @@ func mayHaveOwner(s *queue.Subscription) bool {
 
 func (s *subscription) owner() queuelink.Owner { return queuelink.Owner(s.n.q.Definition.Access.User) }
 
+// asOwner returns the client that attaches with a, as the owner of a subscription.
+func (c *conn) asOwner(k *core, a *amqp.Attach) queuelink.Owner {
+	var site string
+	if _, forClient := c.brokerAddress(k, a); forClient {
+		site = queuelink.ParseSite(a.Properties)
+	}
+	return queuelink.OwnerOf(c.userOf(k, a), site)
+}
+
 // checkOwner returns why the client that attaches with a may not use, replace or end the
 // subscription, or nil. It logs one refusal a minute for each topic.
 func (s *subscription) checkOwner(k *core, c *conn, a *amqp.Attach) *amqp.Error {
@@ -28,29 +38,26 @@ func (s *subscription) checkOwner(k *core, c *conn, a *amqp.Attach) *amqp.Error 
 	} else if c.supervisor != nil {
 		stated.Listed = c.supervisor.ListsClientID()
 	}
-	user := c.userOf(k, a)
-	if s.owner().Admits(queuelink.OwnerOf(user), stated) {
-		return nil
-	}
-	if t := s.topic; k.elapsed >= t.nextOwnerLog {
+	client, own := c.asOwner(k, a), &s.n.q.Definition.Subscription
+	err := s.owner().Check(client, stated, own.Client, own.Name)
+	if t := s.topic; err != nil && k.elapsed >= t.nextOwnerLog {
 		t.nextOwnerLog = k.elapsed + 60_000
-		k.opts.Logf("the subscription %q belongs to %q, so %s is refused: to allow that, update the subscription's user, or list its client id in clientIds",
-			s.n.q.Definition.Name, s.owner(), user)
+		k.opts.Logf("the subscription %q belongs to %q, so user %q is refused: to allow that, update the subscription's user, or list its client id in clientIds",
+			s.n.q.Definition.Name, s.owner(), cmp.Or(client.String(), "anonymous"))
 	}
-	own := &s.n.q.Definition.Subscription
-	return queuelink.ErrOtherOwner(own.Client, own.Name)
+	return err
 }
 
-// ownerFor returns the owner of the subscription s that a user creates or attaches to. old is the
+// ownerFor returns the owner of the subscription s that a client creates or attaches to. old is the
 // subscription that has its name so far, or nil.
-func ownerFor(s *queue.Subscription, old *node, user string) queuelink.Owner {
+func ownerFor(s *queue.Subscription, old *node, client queuelink.Owner) queuelink.Owner {
 	switch {
 	case !mayHaveOwner(s):
 		return ""
 	case old != nil && old.subscription.owner() != "":
 		return old.subscription.owner()
 	}
-	return queuelink.OwnerOf(user)
+	return client
 }
 
 // setOwner proposes to give the subscription another owner.
@@ -62,8 +69,8 @@ func (s *subscription) setOwner(k *core, owner queuelink.Owner) error {
 	return err
 }
 
-// SetSubscriptionUser gives a client's subscription to a user. Without a user, it goes to the next one
-// who attaches. Its consumers stay attached.
+// SetSubscriptionUser gives a client's subscription to a user, at any site. Without a user, it goes to the
+// next one who attaches. Its consumers stay attached.
 func (b *Broker) SetSubscriptionUser(name, user string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		switch {
@@ -72,6 +79,6 @@ func (b *Broker) SetSubscriptionUser(name, user string) error {
 		case n.role != queue.Live:
 			return fmt.Errorf("the subscription %q is live at another site: change its user there", name)
 		}
-		return n.subscription.setOwner(k, queuelink.OwnerOf(queuelink.User(user, "", "")))
+		return n.subscription.setOwner(k, queuelink.OwnerOf(queuelink.User(user, "", ""), ""))
 	})
 }

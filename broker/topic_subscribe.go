@@ -105,7 +105,7 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 			return nil, e
 		}
 	}
-	owner := ownerFor(&s, old, who.user)
+	owner := ownerFor(&s, old, c.asOwner(k, a))
 	if stated.Stolen && (old == nil || !old.subscription.isRequested(&s)) {
 		return nil, queuelink.ErrTakenOver
 	}

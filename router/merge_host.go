@@ -45,6 +45,9 @@ func (m *mergeTarget) Ask(s *queuelink.Subscription, action queuelink.Action, do
 	}
 	x := &brokerRequest{core: m.core, near: m.near, queueHost: m.queueHost, topic: s.Topic}
 	x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(s.User)}
+	if s.Site != "" {
+		x.attach.Properties = queuelink.WithSite(x.attach.Properties, s.Site)
+	}
 	if queuelink.IsWildcard(s.Topic) {
 		x.attach.Properties = queuelink.Subscriber{Grant: s.Grant, Copy: true}.AddTo(x.attach.Properties)
 		x.attach.DesiredCapabilities = queuelink.ResumeCapabilities

@@ -1,6 +1,7 @@
 package queuelink
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -9,84 +10,104 @@ import (
 )
 
 // An Owner is the user to whom a subscription with a client id belongs (QUEUE 7.10). It is the same
-// at every router, in every vhost and from every network host. The zero value stands for all clients
-// without a login, which own nothing.
+// in every vhost and from every network host. The zero value stands for no owner.
 //
-// Brokers store it: the quoted user name, if there is one, followed by the suffix that [Sponsored]
-// gives to the clients of a restricted edge router.
+// Brokers store it: the quoted user name, if there is one, followed by siteMark and the site's login
+// for the client of a restricted edge router.
 type Owner string
 
-// OwnerOf returns the owner for a quota name from [User].
-func OwnerOf(user string) Owner {
-	var sponsor string
-	if vouched := Vouched(user); vouched != user {
-		sponsor, _, _ = strings.Cut(vouched, " of ")
-		user = user[:strings.LastIndex(user, sponsor)]
+const siteMark = " at site "
+
+// propertySite is the link property with which an interior router names the login of a restricted
+// edge router. It is not part of a [Subscriber], because a router drops that from an oversized attach.
+const propertySite amqp.Symbol = "qd.site"
+
+// WithSite returns link properties with the login of a restricted edge router, in place of any other.
+func WithSite(properties amqp.Raw, login string) amqp.Raw {
+	return withProperty(properties, propertySite, Identifier(login))
+}
+
+// ParseSite reads the login of a restricted edge router from link properties. It returns "" if there is none.
+func ParseSite(properties amqp.Raw) string {
+	login, _ := Lookup(properties, propertySite).Text()
+	return Identifier(string(login))
+}
+
+// OwnerOf returns the owner for a quota name from [User] or [Sponsored], and a site from [ParseSite].
+func OwnerOf(user, site string) Owner {
+	if site != "" {
+		site = siteMark + site
 	}
 	if !strings.HasPrefix(user, `user "`) {
-		return Owner(sponsor)
+		return Owner(site)
 	}
 	name := PersonOf(user)
 	if name == user { // the name was shortened
+		if vouched := Vouched(user); vouched != user {
+			user = strings.TrimSuffix(user, vouched)
+		}
 		name = strconv.Quote(strings.TrimPrefix(user, `user "`))
 	}
-	return Owner(name + sponsor)
+	return Owner(name + site)
 }
 
-func (o Owner) split() (quotedName, sponsor string) {
-	quotedName, _ = strconv.QuotedPrefix(string(o))
-	return quotedName, string(o[len(quotedName):])
+func (o Owner) quotedName() string {
+	name, _ := strconv.QuotedPrefix(string(o))
+	return name
 }
 
-// Admits reports whether a client may use a subscription of o. stated has what policy allows the client.
-// A restricted edge router can state any user, so its clients get only the subscriptions that they
-// have created through it.
-func (o Owner) Admits(client Owner, stated Subscriber) bool {
-	name, sponsor := o.split()
-	clientName, clientSponsor := client.split()
-	isSameUser := name == clientName || stated.Listed
-	isSamePlace := clientSponsor == "" || clientSponsor == sponsor || stated.SponsorListed
-	return o == "" || (isSameUser && isSamePlace)
+// Site returns the login of the restricted edge router through which the owner has come, or "".
+func (o Owner) Site() string {
+	return strings.TrimPrefix(string(o[len(o.quotedName()):]), siteMark)
 }
 
-// QuotaUser returns a quota name whose owner is o. It prefers user, and keeps its tenant.
+// Check returns why a client may not use a subscription of o, or nil. stated has what policy allows the
+// client. The error names neither the owner nor its site.
+func (o Owner) Check(client Owner, stated Subscriber, clientID, name string) *amqp.Error {
+	var why string
+	switch {
+	case o.Site() != "" && client.Site() != "" && o.Site() != client.Site() && !stated.SponsorListed:
+		why = "a client of a site with another login: use another client id than %q, or have an operator set the user of the subscription %q to your user name"
+	case o != "" && o.quotedName() != client.quotedName() && !stated.Listed:
+		why = "another user: use another client id than %q, list it in the clientIds of your policy group, or have an operator update the user of the subscription %q"
+	default:
+		return nil
+	}
+	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: otherOwnerText + fmt.Sprintf(why, clientID, name)}
+}
+
+// QuotaUser returns a quota name that has the user name of o. It prefers user, and keeps its tenant and
+// the suffix from [Sponsored].
 func (o Owner) QuotaUser(user string) string {
-	if o == "" || OwnerOf(user) == o {
+	if o == "" || OwnerOf(user, o.Site()) == o {
 		return user
 	}
-	name, sponsor := o.split()
-	if name != "" {
-		name = "user " + name
-	} else {
-		name = "clients"
+	name := "clients"
+	if quoted := o.quotedName(); quoted != "" {
+		name = "user " + quoted
+	}
+	if vouched := Vouched(user); vouched != user {
+		return name + vouched
 	}
 	if tenant := TenantOf(user); tenant != "" {
-		sponsor += " of " + tenant
+		name += " of " + tenant
 	}
-	return name + sponsor
+	return name
 }
 
 // String returns the owner as management shows it.
 func (o Owner) String() string {
-	quoted, sponsor := o.split()
-	name, _ := strconv.Unquote(quoted)
-	if name == "" && sponsor != "" {
-		name = "anonymous"
+	name, _ := strconv.Unquote(o.quotedName())
+	if site := o.Site(); site != "" {
+		return cmp.Or(name, "anonymous") + siteMark + site
 	}
-	return name + sponsor
+	return name
 }
 
 // otherOwnerText is part of the protocol, because routers recognize the refusal by it.
-const otherOwnerText = "the subscription belongs to another user"
+const otherOwnerText = "the subscription belongs to "
 
-// ErrOtherOwner refuses a client that asks for another user's subscription. It does not name that user.
-func ErrOtherOwner(clientID, name string) *amqp.Error {
-	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
-		"%s: use another client id than %q, list it in the clientIds of your policy group, or have an operator update the user of the subscription %q",
-		otherOwnerText, clientID, name)}
-}
-
-// IsOtherOwner reports whether a broker's error is that of [ErrOtherOwner].
+// IsOtherOwner reports whether a broker's error is one of [Owner.Check].
 func IsOtherOwner(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondUnauthorizedAccess && strings.HasPrefix(e.Description, otherOwnerText)
 }

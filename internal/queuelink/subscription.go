@@ -286,6 +286,7 @@ type Subscription struct {
 	Topic, Selector string
 	NoLocal, Shared bool
 	User            string // the user whose quotas the subscription counts against
+	Site            string // see [Owner.Site]
 	Grant           Grant
 	Declared        bool // an operator declared the subscription; only Topic and Client.Name, its address, are set
 	Replica         bool // the subscription is live at another site; only Client is set

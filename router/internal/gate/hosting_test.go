@@ -28,6 +28,7 @@ func TestIdentitiesOfARestrictedEdge(t *testing.T) {
 		user := queuelink.ParseUser(p)
 		return fmt.Sprint(strings.Contains(user, " behind "), queuelink.TenantOf(user))
 	}
+	subscriber := queuelink.TopicClient{Container: "till"}.Properties("")
 	origin := func(p amqp.Raw) string {
 		o, _ := queuelink.CutOrigin(p)
 		return o.Router + " " + o.User
@@ -46,6 +47,9 @@ func TestIdentitiesOfARestrictedEdge(t *testing.T) {
 		{"a long tenant", queuelink.Address{Host: "H:broker", Queue: long + "q"}.String(), user("joe", long), quota, "true" + queuelink.TenantOf(queuelink.InTenant("", long))},
 		{"its tenant's subscriber", toBroker, queuelink.TopicClient{Tenant: "acme/"}.Properties(""), quota, "true"},
 		{"another tenant's subscriber", toBroker, queuelink.TopicClient{Tenant: "beta/"}.Properties(""), quota, "refused"},
+		{"no login", toBroker, subscriber, queuelink.ParseSite, "shop"},
+		{"another site's login", toBroker, queuelink.WithSite(subscriber, "depot"), queuelink.ParseSite, "shop"},
+		{"an empty login", toBroker, queuelink.WithSite(subscriber, ""), queuelink.ParseSite, "shop"},
 		{"its tenant's coordinator", "", queuelink.WithTenant(nil, "acme/"), queuelink.ParseTenant, "acme/"},
 		{"another tenant's coordinator", "", amqp.AppendValue(nil, amqp.Map{{Key: "qd.tenant", Value: "beta/"}}), queuelink.ParseTenant, ""},
 		{"its bridge", "log", queuelink.Origin{Router: "E", Broker: "b"}.AddTo(nil), origin, "E "},

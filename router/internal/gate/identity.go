@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"time"
@@ -94,7 +95,7 @@ func (s *statement) checkUser() bool {
 
 // confineSubscriber narrows the wildcard grant in an attach to the edge router's own sources. It
 // also keeps a restricted edge router from taking over the subscriptions of other users, and from
-// stating an attach time in the future.
+// stating an attach time in the future. It adds that router's login, which a subscription's owner includes.
 func (s *statement) confineSubscriber() {
 	stated := queuelink.ParseSubscriber(s.attach.Properties)
 	who := stated
@@ -106,8 +107,9 @@ func (s *statement) confineSubscriber() {
 	if s.Trust.IsConfined() && who.Since != 0 {
 		who.Since, who.Sponsor = min(who.Since, s.now.UnixNano()), s.mark[:32]
 	}
-	if id := queuelink.ParseTopicClient(s.attach.Properties).Container; s.Trust.IsConfined() && s.attach.Role == amqp.RoleReceiver {
-		who.SponsorListed = id != "" && s.Rights.ClientIDs != nil && s.MayHoldClientID(id)
+	if id := queuelink.ParseTopicClient(s.attach.Properties).Container; s.Trust.IsConfined() && s.attach.Role == amqp.RoleReceiver && id != "" {
+		who.SponsorListed = s.Rights.ClientIDs != nil && s.MayHoldClientID(id)
+		s.attach.Properties = queuelink.WithSite(s.attach.Properties, cmp.Or(s.User, "anonymous"))
 	}
 	if who != stated {
 		s.attach.Properties = who.AddTo(s.attach.Properties)

@@ -126,6 +126,70 @@ func TestSubscriptionPassesToAnotherUser(t *testing.T) {
 	})
 }
 
+const siteRights = `"sources": "news, $subscription, E, F, G", "targets": "news", "managementScope": "none"`
+
+func TestSubscriptionOfASiteDependsOnlyOnItsLogin(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H", TopicSection("news"), VhostPolicy, RouterVhost("east", siteRights), RouterVhost("west", siteRights))
+		atHub, all := hub.WithUsers("$default"), []*Router{hub}
+		site := func(id, login, vhost string) int {
+			uplink := hub.Listen(Attributes{"role": "edge", "authenticatePeer": "yes", "saslMechanisms": "PLAIN", "policyVhost": vhost})
+			e := Edge(t, id, Section("connector", Attributes{"role": "edge", "host": "127.0.0.1", "port": uplink,
+				"saslMechanisms": "PLAIN", "saslUsername": login, "saslPassword": "pass:" + login}))
+			all = append(all, e)
+			return e.WithUsers("$default")
+		}
+		home, otherVhost, otherLogin := site("E", "bob", "east"), site("F", "bob", "west"), site("G", "alice", "east")
+		Start(all...)
+		for _, e := range all[1:] {
+			e.AwaitOnline(hub)
+		}
+		resumeAt := func(ports ...int) {
+			t.Helper()
+			for _, port := range ports {
+				hub.Publish("news", "kept")
+				expectBacklog(t, port, "alice", "kept")
+			}
+		}
+		expectBacklog(t, home, "alice")
+		resumeAt(otherVhost, atHub, home)
+		hub.Agent(t).Await("subscription", "news/$sub/till/prices", Attributes{"user": "alice at site bob"})
+
+		s := tillAs(t, otherLogin, "alice")
+		s.Receiver("news", DurableSubscriber("prices")).ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "a site with another login")
+		s.Conn.Close()
+		s = tillAs(t, otherLogin, "alice")
+		s.FindSubscription("prices").ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "a site with another login")
+		s.Conn.Close()
+
+		updateAt(t, hub, "subscription", "news/$sub/till/prices", Attributes{"user": "alice"})
+		resumeAt(otherLogin, home, atHub)
+		tillAs(t, home, "bob").Receiver("news", DurableSubscriber("prices")).ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "another user")
+	})
+}
+
+func TestSubscriptionKeepsItsSiteThroughAMerge(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		a := Interior(t, "A", TopicSection("news"))
+		b := Interior(t, "B", TopicSection("news"), VhostPolicy, RouterVhost("sites", siteRights))
+		e := Edge(t, "E")
+		e.ConnectTo(b.Listen(Attributes{"role": "edge", "policyVhost": "sites"}))
+		port := e.WithUsers("$default")
+		Start(a)
+		a.Consume("news", subscriberAt(a))
+		time.Sleep(time.Minute)
+		Start(b, e)
+		e.AwaitOnline(b)
+		expectBacklog(t, port, "alice")
+		b.Join(a)
+		a.Reload()
+		b.Reload()
+		a.Agent(t).Await("subscription", "news/$sub/till/prices", Attributes{"user": "alice at site anonymous"})
+	})
+}
+
 func TestSubscriptionKeepsItsUserThroughAFailover(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
