@@ -88,9 +88,12 @@ func TestOpenProperties(t *testing.T) {
 
 // A listener is never more permissive than its configuration.
 func TestRefusals(t *testing.T) {
-	sasl, _, err := security.LoadSASL(t.TempDir(), "none", "")
+	sasl, _, err := security.LoadSASL("", "none", "")
 	if err != nil {
 		t.Fatal(err)
+	}
+	if missing, _, _ := security.LoadSASL(t.TempDir(), "none", ""); !listenerSecurity(entityOf(t, "listener", nil), missing).AuthenticatePeer {
+		t.Error("a saslConfigDir without its file leaves a listener open")
 	}
 	tests := []struct {
 		typeName string

@@ -171,7 +171,7 @@ func TestRemovedUserIsDisconnected(t *testing.T) {
 	users, conf := usersFileWith(t, "gone", "stays")
 	_, _, profile := tlsFiles(t)
 	hub := start(t, strings.Replace(conf, "}", "mode: interior\nid: hub\n}", 1)+profile+section("queue", "name: jobs")+listenerL+tlsListener("tls")+
-		loopback("queues", "role: broker")+loopback("edge", "role: edge")+loopback("web", "console: yes", "managers: gone, stays"))
+		loopback("queues", "role: broker")+loopback("edge", "role: edge", "managers: gone, stays")+loopback("web", "console: yes", "managers: gone, stays"))
 	sessions := map[string]*consoleUser{}
 	for _, user := range []string{"gone", "stays"} {
 		for _, listener := range []string{"l", "queues"} {

@@ -46,7 +46,7 @@ func identitySections(brokerRole bool, issuer string) string {
 		common := []string{"host: 127.0.0.1", "port: 0", "policyVhost: " + name, fmt.Sprint("multiTenant: ", name == "acme" || name == "beta")}
 		if issuer != "" {
 			groups = `"all": {"users": "*", ` + base + identities["admin"] + `}, "claimed": {` + base + settings + "}"
-			common = append(common, "tokenIssuer: corp")
+			common = append(common, "tokenIssuer: corp", "authenticatePeer: no") // the routers' connectors have no token
 		}
 		conf += section("vhost", "hostname: "+name, "groups: {\n"+groups+"\n}")
 		conf += section("listener", append(common, "name: "+name, "stripAnnotations: no")...)

@@ -32,7 +32,7 @@ func TestMisspeltGroupSettingGetsAHint(t *testing.T) {
 		}
 	}
 
-	r := start(t, listenerL)
+	r := start(t, listenerL+section("policy", "enableVhostPolicy: no"))
 	attrs := client.Map{{Key: "hostname", Value: "v"}, {Key: "groups", Value: must(client.ParseJSON([]byte(groups)))(t)}}
 	must(r.managementAgent().Create(t.Context(), config.LongName("vhost"), "v", attrs))(t)
 	r.awaitLog(hint)

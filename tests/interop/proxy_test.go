@@ -81,13 +81,13 @@ func TestEdgeThroughProxyAndBalancer(t *testing.T) {
 		t.Fatal(err)
 	}
 	profile := confSection("sslProfile", "name: tls; caCertFile: %s; certFile: %s; privateKeyFile: %s", caFile, cert, key)
-	const wss, secured = "sslProfile: tls; websocketPath: /amqp", "sslProfile: tls; requireSsl: yes"
+	const wss, open = "sslProfile: tls; websocketPath: /amqp", "authenticatePeer: no"
 	for name, c := range map[string]struct{ connector, balancer, header, listener string }{
-		"plain":            {"compression: yes", "", "send-proxy", ""},
-		"TLS":              {"sslProfile: tls; compression: yes", "", "send-proxy-v2", secured},
-		"WebSocket":        {"websocketPath: /", "\noption httpchk GET /healthz", "send-proxy-v2", "http: yes"},
-		"WebSocket, TLS":   {wss + "; compression: yes", "", "send-proxy", secured + "; http: yes; authenticatePeer: yes; saslMechanisms: EXTERNAL"},
-		"HTTPS to HAProxy": {wss, "ssl crt " + cert + "\nmode http\nhttp-request deny unless { ssl_fc_sni localhost } { hdr_beg(host) localhost: } { path /amqp }", "send-proxy-v2", "http: yes"},
+		"plain":            {"compression: yes", "", "send-proxy", open},
+		"TLS":              {"sslProfile: tls; compression: yes", "", "send-proxy-v2", open + "; sslProfile: tls"},
+		"WebSocket":        {"websocketPath: /", "\noption httpchk GET /healthz", "send-proxy-v2", open + "; http: yes"},
+		"WebSocket, TLS":   {wss + "; compression: yes", "", "send-proxy", "sslProfile: tls; http: yes; authenticatePeer: yes; saslMechanisms: EXTERNAL"},
+		"HTTPS to HAProxy": {wss, "ssl crt " + cert + "\nmode http\nhttp-request deny unless { ssl_fc_sni localhost } { hdr_beg(host) localhost: } { path /amqp }", "send-proxy-v2", open + "; http: yes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
