@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -54,4 +55,28 @@ func (g *VhostGroup) Rights() (fixed string, growing []string) {
 	}
 	slices.Sort(growing)
 	return text.String(), growing
+}
+
+// siteGrantWarnings names the groups whose target $management may be meant for the link routes of sites, which
+// do not need it. At a listener for clients, it lets a site's account manage the router.
+func (c *Config) siteGrantWarnings(vhosts *Vhosts, byName map[string]*Entity) (problems []*Problem) {
+	all, ofSites, ofClients := slices.Sorted(maps.Keys(byName)), map[string]bool{}, map[string]bool{}
+	if !slices.ContainsFunc(c.Of("listener"), func(l *Entity) bool { return l.Str("role") == "edge" }) {
+		return nil
+	}
+	for _, l := range c.Of("listener") {
+		for _, host := range c.selectableVhosts(l, vhosts, all) {
+			ofSites[host] = ofSites[host] || l.Str("role") == "edge"
+			ofClients[host] = ofClients[host] || (!l.IsForRouters() && l.Str("role") != "broker" && c.admitsUsers(l))
+		}
+	}
+	for _, host := range all {
+		for _, g := range byName[host].VhostGroups() {
+			if ofSites[host] && ofClients[host] && g.ListsAgent() && !g.NamesManagement() {
+				warningsTo(&problems)(byName[host], "groups", "'%s' may manage the router through a listener for clients, because it has the target $management. "+
+					"If its users are sites, remove that target, which their link routes do not need; otherwise set managementScope", g.Name)
+			}
+		}
+	}
+	return problems
 }

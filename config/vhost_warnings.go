@@ -62,7 +62,7 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 			}
 		}
 	}
-	return slices.Concat(problems, c.unselectedVhostWarnings(vhosts, byName), c.tenantWarnings(vhosts))
+	return slices.Concat(problems, c.unselectedVhostWarnings(vhosts, byName), c.siteGrantWarnings(vhosts, byName), c.tenantWarnings(vhosts))
 }
 
 // ineffectiveSettings returns a warning for each setting of the group that does not have the effect that it suggests.

@@ -67,13 +67,6 @@ func (p *Policy) IsEnabled() bool {
 	return p.enabled
 }
 
-// DefaultVhost returns the name of the vhost for the host names that no other vhost has.
-func (p *Policy) DefaultVhost() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.defaultVhost
-}
-
 // RightsOf returns the rights that a user without a token gets in the vhost for a host name, from a host
 // that its group allows. It returns nil if the user is in no group there.
 func (p *Policy) RightsOf(hostname, user string) *router.Rights {
@@ -85,21 +78,15 @@ func (p *Policy) RightsOf(hostname, user string) *router.Rights {
 	return nil
 }
 
-// EachGroup calls f with the rights of each group of clients in the vhost for a host name, or for "" in every vhost.
-func (p *Policy) EachGroup(hostname string, f func(vhost string, r *router.Rights)) {
-	for _, g := range p.groupsOf(hostname) {
-		f(g.vhost, g.rights)
-	}
-}
-
-func (p *Policy) groupsOf(hostname string) (all []*group) {
+// Groups returns the rights of the groups of clients in the vhost for a host name, or for "" in every vhost.
+func (p *Policy) Groups(hostname string) (all []*router.Rights) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, host := range slices.Sorted(maps.Keys(p.vhosts)) {
 		if v := p.vhosts[host]; hostname == "" || v == p.findVhost(hostname) {
 			for _, g := range v.rules.groups {
 				if g != v.rules.connector {
-					all = append(all, g)
+					all = append(all, g.rights)
 				}
 			}
 		}

@@ -41,8 +41,7 @@ const (
 // A group has the settings of some users of a vhost.
 type group struct {
 	name             string // for messages; includes the vhost's name
-	vhost            string
-	rank             int // in the order of the vhost's group names
+	rank             int    // in the order of the vhost's group names
 	rates            *ratelimit.Limits
 	hosts            *hostSet
 	perUser, perHost int64 // connections
@@ -108,8 +107,8 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		maxMessageSize = g.Int("maxMessageSize")
 	}
 	made := &group{
-		name:  fmt.Sprintf("group '%s' of vhost '%s'", g.Name, e.Str("hostname")),
-		vhost: e.Str("hostname"), perUser: own("maxConnectionsPerUser"), perHost: own("maxConnectionsPerHost"),
+		name:    fmt.Sprintf("group '%s' of vhost '%s'", g.Name, e.Str("hostname")),
+		perUser: own("maxConnectionsPerUser"), perHost: own("maxConnectionsPerHost"),
 		frameSize: number("maxFrameSize"), sessions: number("maxSessions"), window: number("maxSessionWindow"),
 		sourcesArePatterns: g.Has("sourcePattern"), targetsArePatterns: g.Has("targetPattern"),
 	}

@@ -32,8 +32,9 @@ type SASL struct {
 	users    *userDirectory // nil when no password can be checked
 	throttle *loginThrottle
 
-	anyPassword bool // see AnyPassword
-	isMissing   bool // saslConfigDir has no configuration file
+	anyPassword  bool // see AnyPassword
+	hasUsersFile bool
+	isMissing    bool // saslConfigDir has no configuration file
 }
 
 // AnyPassword returns the configuration of a development router. It has no users, and admits every
@@ -46,6 +47,9 @@ func (s *SASL) SetsUpPasswords(l ListenerSettings) bool {
 	passwords, _ := s.Accepts(l)
 	return passwords || s.isMissing
 }
+
+// HasUsersFile reports whether passwords come from a users file, and not only from a Cyrus database.
+func (s *SASL) HasUsersFile() bool { return s.hasUsersFile }
 
 // LoadSASL reads <dir>/<name>.conf, or searches the system's directories if dir is empty. Users come from the stores that this file
 // names and from usersPath, if set. Without any store, only mechanisms that need no password are offered. The faults are warnings
@@ -87,12 +91,12 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 			stores = append(stores, newSASLDB(systemSASLDB, localRealms()))
 		}
 	} else if dir != "" && usersPath == "" {
-		s.isMissing = true
+		s.isMissing = dir != os.Getenv(EnvSASLPath) // that variable may be set for other programs
 		warn("SASL configuration %s not found: no password can be checked", filepath.Join(dir, name+".conf"))
 	}
 	for _, file := range files {
 		if file != "" {
-			stores = append(stores, newUsersFile(file))
+			stores, s.hasUsersFile = append(stores, newUsersFile(file)), true
 		}
 	}
 	if len(stores) == 0 {

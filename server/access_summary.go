@@ -18,24 +18,45 @@ type ListenerAccess struct{ Listener, Connect, Manage string }
 // DescribeAccess returns who may connect to each listener of a configuration that has passed [Check], and
 // who may manage the router through it (SEC 10).
 func DescribeAccess(cfg *config.Config) (list []ListenerAccess) {
-	s := &Server{cfg: cfg} // it never runs
-	s.sasl, _, _ = loadSASL(cfg)
-	s.policy, _ = newPolicy(cfg, nil)
+	p, _ := newPolicy(cfg, nil)
+	for _, l := range summarizeListeners(cfg, p) {
+		list = append(list, ListenerAccess{fmt.Sprintf("%s (role %s)", hostPort(l.e), l.e.Str("role")), l.connect(), l.manage()})
+	}
+	return list
+}
+
+// sharedLoginWarnings returns a warning for each listener for routers that refuses every password.
+func sharedLoginWarnings(cfg *config.Config) (remarks []*config.Problem) {
+	if cfg.Policy().Bool("enableVhostPolicy") || !slices.ContainsFunc(cfg.Of("listener"), (*config.Entity).IsForRouters) {
+		return nil
+	}
+	for _, l := range summarizeListeners(cfg, nil) {
+		if l.e.IsForRouters() && len(l.e.Managers()) == 0 && l.plan.settings.AuthenticatePeer && l.refusesAllLogins() {
+			remarks = append(remarks, l.e.Problem("", "", hostPort(l.e)+" admits "+sharedLoginText))
+		}
+	}
+	return remarks
+}
+
+const sharedLoginText = "no router, because applications log in with the same passwords: list the routers' accounts in managers"
+
+// summarizeListeners returns nothing if the SASL configuration cannot be loaded. p may be nil.
+func summarizeListeners(cfg *config.Config, p *policy.Policy) (all []listenerSummary) {
+	s := &Server{cfg: cfg, policy: p} // it never runs
+	if s.sasl, _, _ = loadSASL(cfg); s.sasl == nil {
+		return nil
+	}
 	profiles := profilesOf(cfg)
-	var all []listenerSummary
 	for _, e := range cfg.Of("listener") {
-		p, _ := planListener(e, s.sasl, nil, profiles)
-		l := listenerSummary{s: s, e: e, plan: p, terms: termsOf(e, &p)}
-		if s.policy != nil && s.policy.IsEnabled() && e.Str("role") != "inter-router" {
-			l.policy = s.policy
+		plan, _ := planListener(e, s.sasl, nil, profiles)
+		l := listenerSummary{s: s, e: e, plan: plan, terms: s.termsOf(e, &plan)}
+		if p != nil && p.IsEnabled() && e.Str("role") != "inter-router" {
+			l.policy = p
 		}
 		s.terms.put(l.terms)
 		all = append(all, l)
 	}
-	for _, l := range all {
-		list = append(list, ListenerAccess{fmt.Sprintf("%s (role %s)", hostPort(l.e), l.e.Str("role")), l.connect(), l.manage()})
-	}
-	return list
+	return all
 }
 
 type listenerSummary struct {
@@ -59,7 +80,7 @@ func (l listenerSummary) connect() string {
 	case e.IsForRouters() && l.policy == nil && len(e.Managers()) > 0:
 		who = "as a router, " + describeUsers(e.Managers())
 	case e.IsForRouters() && settings.AuthenticatePeer && l.refusesAllLogins():
-		return "no router, because applications log in the same way: list the routers' accounts in managers"
+		return sharedLoginText
 	case e.IsForRouters() && settings.AuthenticatePeer && l.policy == nil && l.s.policy != nil && l.s.policy.IsEnabled():
 		who = "as a router, any user who logs in and whom no policy group restricts"
 	case e.IsForRouters() && settings.AuthenticatePeer:
@@ -86,7 +107,7 @@ func (l listenerSummary) connect() string {
 // refusesAllLogins reports whether a listener for routers has no login that is not also one of applications.
 func (l listenerSummary) refusesAllLogins() bool {
 	mechanisms := strings.ToUpper(l.plan.settings.SASLMechanisms)
-	if l.s.policy == nil || l.s.policy.IsEnabled() || strings.Contains(mechanisms, sasl.External) || l.plan.settings.TokenIssuer != "" {
+	if l.s.cfg.Policy().Bool("enableVhostPolicy") || strings.Contains(mechanisms, sasl.External) || l.plan.settings.TokenIssuer != "" {
 		return false
 	}
 	o := l.terms.options
@@ -132,7 +153,7 @@ func (l listenerSummary) canManageAs(user string) bool {
 	hasLogin := passwords || tokens || settings.SASLPlugin != "" || strings.Contains(strings.ToUpper(settings.SASLMechanisms), sasl.External)
 	switch {
 	case user == "*":
-		return true
+		return l.policy == nil || slices.ContainsFunc(l.policy.Groups(l.e.Str("policyVhost")), func(r *router.Rights) bool { return r.ReachesAgent("") })
 	case isAnonymous && settings.AuthenticatePeer, !isAnonymous && !hasLogin:
 		return false
 	case l.policy == nil:
@@ -161,11 +182,10 @@ func (l listenerSummary) managingGroups() (names []string) {
 	if l.policy == nil {
 		return nil
 	}
-	l.policy.EachGroup(l.e.Str("policyVhost"), func(vhost string, r *router.Rights) {
-		r = l.s.withoutSiteGrant(&router.Opening{Vhost: l.e.Str("policyVhost")}, vhost, r)
+	for _, r := range l.policy.Groups(l.e.Str("policyVhost")) {
 		if (r.NamesManagement || (r.ListsAgent && l.e.Str("role") != "edge")) && r.ReachesAgent("") {
 			names = append(names, r.Group)
 		}
-	})
+	}
 	return names
 }

@@ -69,7 +69,7 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 	if _, err := newPolicy(cfg, nil); err != nil {
 		return nil, err
 	}
-	remarks = slices.Concat(cfg.Unreached(), cfg.Unadmitted(), queueWarnings(cfg), clusterNetworkWarnings(cfg), portConflicts(cfg), consoleWarnings(cfg),
+	remarks = slices.Concat(cfg.Unreached(), cfg.Unadmitted(), queueWarnings(cfg), clusterNetworkWarnings(cfg), portConflicts(cfg), consoleWarnings(cfg), sharedLoginWarnings(cfg),
 		loopbackWarnings(cfg, bindAddrs))
 	remark := func(e *config.Entity, attr, format string, args ...any) {
 		remarks = append(remarks, e.Problem(attr, "", fmt.Sprintf(format, args...)))

@@ -24,6 +24,7 @@ type terms struct {
 	options    router.ConnOptions
 	ownAccount bool                     // the listener recognizes the router's own account
 	servesAMQP bool                     // false for a listener that has only probes, metrics and files
+	passwords  bool                     // the listener takes passwords
 	profile    func() *security.Profile // nil without TLS
 }
 
@@ -37,12 +38,12 @@ type listenerTerms struct {
 // applyTerms adds the grants of a new listener to its plan, and applies them to the open connections of
 // a listener that it replaces.
 func (s *Server) applyTerms(e *config.Entity, p *listenerPlan) {
-	s.terms.put(termsOf(e, p))
+	s.terms.put(s.termsOf(e, p))
 	s.router.ReviewAdmissions()
 }
 
 // termsOf adds a listener's grants to its plan, and returns its terms.
-func termsOf(e *config.Entity, p *listenerPlan) *terms {
+func (s *Server) termsOf(e *config.Entity, p *listenerPlan) *terms {
 	identity, _ := config.Identity(e, nil)
 	p.options.Granted = router.ListenerGrants{
 		Listener: identity, NeedsLogin: p.settings.AuthenticatePeer, NeedsTLS: p.settings.RequireSSL || p.settings.RequireEncryption,
@@ -53,7 +54,8 @@ func termsOf(e *config.Entity, p *listenerPlan) *terms {
 	if e.Has("cluster") && p.profile != nil {         // its TLS admits only the members
 		p.options.Granted.Managers = []string{"*"}
 	}
-	return &terms{p.options, e.TrustsOwnAccount(), servesAMQP(e), p.profile}
+	passwords, _ := s.sasl.Accepts(p.settings)
+	return &terms{p.options, e.TrustsOwnAccount(), servesAMQP(e), passwords || p.settings.SASLPlugin != "", p.profile}
 }
 
 func servesAMQP(e *config.Entity) bool {
@@ -104,33 +106,14 @@ func (s *Server) admitPeer(o *router.Opening) router.Admission {
 		return router.Admission{Refused: told + why, Told: &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: told}}
 	}
 	a := s.policy.Admit(o)
-	a.Rights = s.withoutSiteGrant(o, a.Vhost, a.Rights)
-	byPolicy, vhost := a.Review, a.Vhost
+	byPolicy := a.Review
 	a.Review = func() (string, *router.Rights) {
 		if told, why := s.listenerRefusalOf(o); told != "" {
 			return told + why, nil
 		}
-		outdated, wider := byPolicy()
-		return outdated, s.withoutSiteGrant(o, vhost, wider)
+		return byPolicy()
 	}
 	return a
-}
-
-// withoutSiteGrant returns the rights of a client that has selected the vhost of an edge listener by its host
-// name. Sites have had $management among their targets for their link routes, so that item grants nothing there.
-func (s *Server) withoutSiteGrant(o *router.Opening, vhost string, r *router.Rights) *router.Rights {
-	if r == nil || !r.ListsAgent || o.Vhost != "" || !s.isOfSites(vhost) {
-		return r
-	}
-	narrowed := *r
-	narrowed.ListsAgent = false
-	return &narrowed
-}
-
-// isOfSites reports whether a vhost other than the default is the policyVhost of an edge listener.
-func (s *Server) isOfSites(vhost string) bool {
-	namesIt := func(t *terms) bool { return t.options.Role == router.RoleEdge && t.options.PolicyVhost == vhost }
-	return vhost != "" && vhost != s.policy.DefaultVhost() && slices.ContainsFunc(s.terms.all(), namesIt)
 }
 
 // listenerRefusalOf returns why a peer cannot have the rights with which it has connected: the text that it
@@ -199,7 +182,7 @@ func (t *terms) sharesLogin(o *router.ConnOptions, other *terms) bool {
 	case o.SASL == sasl.External:
 		return t.profile != nil && other.profile != nil && t.profile().SharesCA(other.profile())
 	}
-	return true
+	return other.passwords && other.options.Granted.Plugin == t.options.Granted.Plugin
 }
 
 // isPolicyLogin reports whether a router's credentials are also valid at a listener to which the policy applies.
@@ -213,7 +196,7 @@ func (s *Server) isPolicyLogin(t *terms, o *router.ConnOptions) bool {
 // a login from applications. Certificates and Cyrus databases do not count, because files of Qpid Dispatch
 // share them on purpose.
 func (s *Server) isApplicationsLogin(t *terms, o *router.ConnOptions) bool {
-	if o.Token == nil && (o.SASL == sasl.External || s.cfg.Router().Str("usersFile") == "") {
+	if o.Token == nil && (o.SASL == sasl.External || t.options.Granted.Plugin != "" || !s.sasl.HasUsersFile()) {
 		return false
 	}
 	return slices.ContainsFunc(s.terms.all(), func(other *terms) bool {

@@ -192,8 +192,9 @@ func TestAccessFollowsTheFiles(t *testing.T) {
 	for _, user := range []string{"narrowed", "removed", "demoted"} {
 		eventually(t, "the end of the connection of "+user, func() bool { return hasEnded(user) })
 	}
-	if n := strings.Count(r.logText(), "reconnects with its present rights"); hasEnded("steady") || n != 3 {
-		t.Errorf("%d connections were closed, want 3:\n%s", n, r.logText())
+	eventually(t, "three log lines", func() bool { return strings.Count(r.logText(), "reconnects with its present rights") == 3 })
+	if hasEnded("steady") || hasEnded("widened") {
+		t.Errorf("a connection that has lost no right was closed:\n%s", r.logText())
 	}
 	if _, err := clients["widened"].session.NewReceiver(t.Context(), "more", nil); err != nil {
 		t.Errorf("the open connection has not gained a source: %v", err)
@@ -228,18 +229,20 @@ func TestWhichChangesOfAListenerEndALogin(t *testing.T) {
 	}
 }
 
-// A site's account must not turn the target $management of its group into a grant, by choosing a listener for clients.
-func TestSitesTargetGrantsNothingToAClient(t *testing.T) {
+func TestCheckWarnsOfSitesLoginsAndTargets(t *testing.T) {
 	t.Parallel()
-	r := start(t, section("router", "mode: interior", "id: A", usersOf(t, "shop"))+loginListener("L")+loginListener("uplinks", "role: edge", "policyVhost: sites")+
-		section("vhost", "hostname: sites", "groups: {\n"+groupOf("shop", `"targets": "$management"`)+"\n}"))
-	conn, err := r.client("L", &goamqp.ConnOptions{HostName: "sites", SASLType: goamqp.SASLTypePlain("shop", "secret")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &guardedClient{t: t, ctx: t.Context(), session: must(conn.NewSession(t.Context(), nil))(t)}
-	if may := c.mayAt(addressed, "$management"); may != "nothing" {
-		t.Errorf("the site's account may %s", may)
+	users := usersOf(t, "shop")
+	uplinks := section("listener", "host: 127.0.0.1", "port: 1", "role: edge")
+	for _, tt := range []struct{ conf, warning string }{
+		{loginListener("apps"), "applications log in with the same passwords"},
+		{loginListener("apps", "saslMechanisms: XOAUTH2", "tokenIssuer: corp") + strings.Replace(corpKey.Section(t, "corp"), "groupsClaim: groups", "", 1), ""},
+		{loginListener("apps") + defaultVhost(groupOf("shop", `"targets": "$management"`)), "If its users are sites, remove that target"},
+		{loginListener("apps") + defaultVhost(groupOf("shop", `"targets": "$management", "managementScope": "router"`)), ""},
+	} {
+		cfg := must(config.Parse("test.conf", config.FormatConf, []byte(section("router", "mode: interior", "id: A", users)+uplinks+tt.conf)))(t)
+		if remarks := must(Check(cfg))(t); !strings.Contains(fmt.Sprint(remarks), tt.warning) || (len(remarks) == 0) != (tt.warning == "") {
+			t.Errorf("%s: the warnings are %v, want %q", tt.conf, remarks, tt.warning)
+		}
 	}
 }
 

@@ -256,7 +256,7 @@ func (s *Server) findMistakes(cfg *config.Config, log func(module string, p *con
 	if s.opts.Network == nil { // a simulated network has its own host names
 		warn(logging.ConnMgr, loopbackWarnings(cfg, bindAddrs))
 	}
-	warn(logging.Policy, cfg.Unadmitted())
+	warn(logging.Policy, cfg.Unadmitted(), sharedLoginWarnings(cfg))
 	warn(logging.ConnMgr, consoleWarnings(cfg))
 	return texts, skipped
 }

@@ -45,7 +45,7 @@ func identitySections(brokerRole bool, issuer string) string {
 		groups := `"all": {"users": "*", ` + base + settings + "}"
 		common := []string{"host: 127.0.0.1", "port: 0", "policyVhost: " + name, fmt.Sprint("multiTenant: ", name == "acme" || name == "beta")}
 		if issuer != "" {
-			groups = `"all": {"users": "*", ` + base + identities["admin"] + `}, "claimed": {` + base + settings + "}"
+			groups = `"all": {"users": "*", ` + base + identities["admin"] + `}, "claimed": {"tokenGroups": "corp:claimed", ` + base + settings + "}"
 			common = append(common, "tokenIssuer: corp", "authenticatePeer: no") // the routers' connectors have no token
 		}
 		conf += section("vhost", "hostname: "+name, "groups: {\n"+groups+"\n}")
