@@ -2,6 +2,7 @@ package address
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -73,10 +74,8 @@ func (m MatchMethod) tokens(key string) (list []string) {
 func (m MatchMethod) Valid(key string) bool {
 	tokens := m.tokens(key)
 	if m == MatchMQTT && len(tokens) > 0 && strings.Contains(key, AnyTokens) {
-		for _, t := range tokens[:len(tokens)-1] {
-			if t == AnyTokens {
-				return false
-			}
+		if slices.Contains(tokens[:len(tokens)-1], AnyTokens) {
+			return false
 		}
 	}
 	return len(tokens) > 0

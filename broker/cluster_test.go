@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -283,12 +284,7 @@ func (f *testCluster) awaitState(id string, states ...string) {
 	f.t.Helper()
 	until(f.t, fmt.Sprint(id, " being ", states), func() bool {
 		s := f.all[id].Status()
-		for _, want := range states {
-			if s.State == want {
-				return true
-			}
-		}
-		return false
+		return slices.Contains(states, s.State)
 	})
 }
 

@@ -60,8 +60,7 @@ func readFile(path string) ([]byte, error) {
 	data, err := safefile.ReadArgument(path, safefile.Large)
 	switch {
 	case err != nil:
-		var pathErr *os.PathError
-		if errors.As(err, &pathErr) {
+		if pathErr, ok := errors.AsType[*os.PathError](err); ok {
 			err = pathErr.Err
 		}
 		if path == "" {
@@ -119,8 +118,7 @@ func (l *loader) addProblems(e *Entity, lines map[string]int, err error) {
 		return
 	}
 	p := &Problem{File: e.File, Line: e.Line, Section: e.Type.ShortName(), Text: err.Error()}
-	var ae *AttrError
-	if errors.As(err, &ae) {
+	if ae, ok := errors.AsType[*AttrError](err); ok {
 		p.Attr, p.Kind, p.Text, p.Plain, p.Hint = ae.Attr, ae.Kind, ae.Msg, ae.Plain, ae.Hint
 		if line := lines[ae.Attr]; line > 0 {
 			p.Line = line

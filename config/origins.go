@@ -10,7 +10,7 @@ import (
 // AllowedOrigins returns the items of a listener's allowedOrigins as a browser writes them in the
 // Origin header: in lower case, and without the scheme's default port (WEB 3.2).
 func (e *Entity) AllowedOrigins() (origins []string, err error) {
-	for _, item := range strings.Fields(strings.ReplaceAll(e.Str("allowedOrigins"), ",", " ")) {
+	for item := range strings.FieldsSeq(strings.ReplaceAll(e.Str("allowedOrigins"), ",", " ")) {
 		origin := strings.TrimSuffix(strings.ToLower(item), "/")
 		if origin != "*" {
 			u, err := url.Parse(origin)

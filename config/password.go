@@ -77,8 +77,7 @@ func readPassword(path string) (password string, warnings []Warning, err error) 
 		}
 		return line, warnings, nil
 	}
-	var pathErr *os.PathError
-	if errors.As(err, &pathErr) {
+	if pathErr, ok := errors.AsType[*os.PathError](err); ok {
 		err = pathErr.Err
 	}
 	why := err.Error() // capitalized below, to match C's strerror

@@ -121,7 +121,7 @@ func TestQueueEntity(t *testing.T) {
 // assignments reads "a=1 b=2" as attributes.
 func assignments(text string) map[string]any {
 	attrs := map[string]any{}
-	for _, field := range strings.Fields(text) {
+	for field := range strings.FieldsSeq(text) {
 		name, value, _ := strings.Cut(field, "=")
 		attrs[name] = value
 	}

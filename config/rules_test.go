@@ -211,9 +211,8 @@ func TestVhosts(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c, err := Parse("p.json", FormatJSON, []byte("["+tt.vhosts+"]"))
-			var le *LoadError
 			got := ""
-			if errors.As(err, &le) {
+			if le, ok := errors.AsType[*LoadError](err); ok {
 				got = le.Problems[0].Text
 				if le.Problems[0].Kind != "PolicyError" || len(le.Problems) > 1 {
 					t.Errorf("problems = %q of kind %q, want one PolicyError", problems(err), le.Problems[0].Kind)

@@ -28,7 +28,7 @@ func (e *Entity) Proxy() (host, port string, ok bool) {
 
 // Balancers returns the addresses from which a listener takes the PROXY protocol.
 func (e *Entity) Balancers() (list []netip.Prefix, err error) {
-	for _, item := range strings.Fields(strings.ReplaceAll(e.Str("proxyProtocolFrom"), ",", " ")) {
+	for item := range strings.FieldsSeq(strings.ReplaceAll(e.Str("proxyProtocolFrom"), ",", " ")) {
 		prefix, _ := netip.ParsePrefix(item)
 		if ip, err := netip.ParseAddr(item); err == nil && ip.Zone() == "" {
 			prefix = netip.PrefixFrom(ip, ip.BitLen())

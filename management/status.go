@@ -61,8 +61,7 @@ var errForbidden = &statusError{statusForbidden, "Forbidden"}
 // asError converts any error to a reply. A *statusError keeps its status; any other error becomes an internal error with its own text
 // (MG 4.0).
 func asError(err error) *statusError {
-	var e *statusError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*statusError](err); ok {
 		return e
 	}
 	return &statusError{statusInternalError, err.Error()}

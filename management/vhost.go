@@ -57,8 +57,7 @@ func changeVhosts(a *Agent, removed, added []*config.Entity) (commit func(), err
 
 // policyError converts a config.Problem with a vhost to its error reply (MG 7.13), and returns any other error unchanged.
 func policyError(err error) error {
-	var p *config.Problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*config.Problem](err); ok {
 		return internalError("%s: %s", p.Kind, p.Text)
 	}
 	return err

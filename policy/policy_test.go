@@ -69,7 +69,7 @@ func TestVhostOfName(t *testing.T) {
 	}
 	for _, tt := range tests {
 		var vhosts []string
-		for _, v := range strings.Split(strings.ReplaceAll(tt.names, "=a b", "=a+b"), " ") {
+		for v := range strings.SplitSeq(strings.ReplaceAll(tt.names, "=a b", "=a+b"), " ") {
 			host, aliases, _ := strings.Cut(strings.ReplaceAll(v, "+", " "), "=")
 			vhosts = append(vhosts, fmt.Sprintf(`"hostname": %q, "aliases": %q, %s`, host, aliases, allowAll))
 		}

@@ -26,7 +26,7 @@ type ConnectorSettings struct {
 // Warnings returns a warning for each unsupported mechanism that the connector names, and one if it can use none (CFG M11).
 func (c ConnectorSettings) Warnings() []string {
 	var warnings []string
-	for _, name := range strings.Fields(strings.ToUpper(c.SASLMechanisms)) {
+	for name := range strings.FieldsSeq(strings.ToUpper(c.SASLMechanisms)) {
 		if takesToken(name) && c.Token == "" {
 			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s needs saslTokenFile and is not used", name))
 		} else if !takesToken(name) && !isSupported(name) {

@@ -302,7 +302,7 @@ func (s *SASL) explainEmptyOffer(l ListenerSettings) string {
 // Warnings returns a warning for each unsupported mechanism that the listener names (CFG M10).
 func (s *SASL) Warnings(l ListenerSettings) []string {
 	var warnings []string
-	for _, name := range strings.Fields(strings.ToUpper(l.SASLMechanisms)) {
+	for name := range strings.FieldsSeq(strings.ToUpper(l.SASLMechanisms)) {
 		switch {
 		case l.supports(name):
 		case takesToken(name):

@@ -184,7 +184,7 @@ func TestProtocols(t *testing.T) {
 			continue
 		}
 		var served, asked []string
-		for _, word := range strings.Fields(all) {
+		for word := range strings.FieldsSeq(all) {
 			v := protocolVersions[word]
 			if _, err := handshake(t, ours, &tls.Config{InsecureSkipVerify: true, MinVersion: v, MaxVersion: v}); err == nil {
 				served = append(served, word)

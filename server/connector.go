@@ -263,8 +263,7 @@ func truncateConnectionMsg(text string) string {
 
 // failureText formats the error that ended a connection for the log, as "condition description".
 func failureText(err error) string {
-	var e *amqp.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*amqp.Error](err); ok {
 		return string(e.Condition) + " " + e.Description
 	}
 	return err.Error()

@@ -13,7 +13,7 @@ import (
 
 func targetsOf(list string) []target {
 	var ts []target
-	for _, hp := range strings.Fields(list) {
+	for hp := range strings.FieldsSeq(list) {
 		host, port, _ := strings.Cut(hp, ":")
 		ts = append(ts, target{scheme: defaultScheme, host: host, port: port})
 	}

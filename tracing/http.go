@@ -49,8 +49,7 @@ func (e *Exporter) post(ctx context.Context, body []byte) result {
 	r.Header = e.header
 	answer, err := e.client.Do(r)
 	if err != nil {
-		var in *url.Error
-		if errors.As(err, &in) {
+		if in, ok := errors.AsType[*url.Error](err); ok {
 			err = in.Err // the method and URL add nothing
 		}
 		if strings.Contains(err.Error(), "invalid header field") { // it quotes the header, which may be a credential

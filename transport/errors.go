@@ -19,11 +19,10 @@ func Stopped(err error) bool {
 
 // FailureReason formats the error that ended a connection for management, as "condition: description".
 func FailureReason(err error) string {
-	var e *amqp.Error
 	if errors.As(err, new(*router.Disallowed)) {
 		return err.Error() // has details that the peer was not sent
 	}
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*amqp.Error](err); ok {
 		return string(e.Condition) + ": " + e.Description
 	}
 	return err.Error()
@@ -31,8 +30,7 @@ func FailureReason(err error) string {
 
 // failureText formats the error that ended a connection for the log, as "condition description".
 func failureText(err error) string {
-	var e *amqp.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*amqp.Error](err); ok {
 		return string(e.Condition) + " " + e.Description
 	}
 	return err.Error()

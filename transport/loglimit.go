@@ -68,8 +68,7 @@ func (s *failureLogLimiter) allow(err error, now time.Time) (more string, ok boo
 // so the number of kinds is small.
 func failureKind(err error) string {
 	condition, text := "", err.Error()
-	var e *amqp.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*amqp.Error](err); ok {
 		condition, text = string(e.Condition)+" ", strings.TrimPrefix(e.Description, sslFailure)
 	}
 	words := strings.SplitN(text, " ", 3)

@@ -43,8 +43,7 @@ func frames(t *testing.T, b []byte) []amqp.Performative {
 }
 
 func condition(err error) amqp.Symbol {
-	var e *amqp.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*amqp.Error](err); ok {
 		return e.Condition
 	}
 	return ""

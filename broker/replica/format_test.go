@@ -21,7 +21,7 @@ func TestEventsOfRelease7557758(t *testing.T) {
 		t.Fatal(err)
 	}
 	source, backup := &site{T: t}, &site{T: t}
-	for _, line := range strings.Fields(string(text)) {
+	for line := range strings.FieldsSeq(string(text)) {
 		event, err := hex.DecodeString(line)
 		if err != nil {
 			t.Fatal(err)

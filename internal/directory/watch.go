@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"iter"
 	"maps"
+	"slices"
 	"strings"
 
 	"qdrouter/internal/queuelink"
@@ -256,12 +257,7 @@ func (d *Directory) subjectsOf(name queuelink.Host) []ID {
 
 // Watches reports whether the peer, a site, must be told whether a host is online.
 func (p *Peer) Watches(name queuelink.Host) bool {
-	for _, subject := range p.d.subjectsOf(name) {
-		if p.watches(subject) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(p.d.subjectsOf(name), p.watches)
 }
 
 // Watchers returns the sites that must be told whether a host is online. It may repeat a site.

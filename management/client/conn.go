@@ -280,8 +280,7 @@ func (c *Conn) classify(ctx context.Context, err error) error {
 
 // disconnectedError wraps err as a failure to connect or a lost connection.
 func (c *Conn) disconnectedError(err error) error {
-	var refusal *amqp.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*amqp.Error](err); ok {
 		err = errors.New(formatCondition(refusal))
 	}
 	return Failf(classConnectionFailed, "Connection %s disconnected: %w", c.opts.URL, err)

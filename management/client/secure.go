@@ -99,8 +99,7 @@ func addMechanismHint(err error, client *sasl.Client) error {
 	if err == nil || client == nil || client.Mechanism() != "" || client.Offered() == nil {
 		return err
 	}
-	var refusal *amqp.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*amqp.Error](err); ok {
 		err = errors.New(formatCondition(refusal))
 	}
 	var offers []string

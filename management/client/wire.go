@@ -304,8 +304,7 @@ func (w *wire) readLoop() {
 		buf = buf[:len(buf)+n]
 		used, wrong := w.conn.Input(buf)
 		buf = append(buf[:0], buf[used:]...)
-		var refusal *amqp.Error
-		if errors.As(wrong, &refusal) {
+		if refusal, ok := errors.AsType[*amqp.Error](wrong); ok {
 			w.mu.Lock()
 			w.conn.Close(refusal)
 			w.mu.Unlock()

@@ -587,7 +587,7 @@ func TestMobileSending(t *testing.T) {
 			s := withB(t)
 			s.step(LocalAdded{"M0old", TreatBalanced})
 			s.ticks(1)
-			for _, c := range strings.Fields(tt.changes) {
+			for c := range strings.FieldsSeq(tt.changes) {
 				if c[0] == '+' {
 					s.want(LocalAdded{c[1:], TreatBalanced})
 				} else {

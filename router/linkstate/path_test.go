@@ -25,7 +25,7 @@ func topology(text string) graph {
 		}
 		g[a][b] = cost
 	}
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		ends, c, given := strings.Cut(word, ":")
 		cost := int64(1)
 		if given {

@@ -20,7 +20,7 @@ type column struct {
 func selectColumns(entityType, order string, own ...column) []column {
 	t := config.TypeByName(entityType)
 	var all []column
-	for _, name := range strings.Fields(order) {
+	for name := range strings.FieldsSeq(order) {
 		if i := slices.IndexFunc(own, func(c column) bool { return c.head == name }); i >= 0 {
 			all = append(all, own[i])
 		} else {

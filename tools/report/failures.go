@@ -92,8 +92,7 @@ func (p *routerView) printEndpoints() error {
 
 func (p *routerView) printEndpointTable(title, entityType, order string, own ...column) error {
 	endpoints, err := p.query(entityType, nil, p.opts.Limit)
-	var refused *client.StatusError
-	if errors.As(err, &refused) {
+	if _, ok := errors.AsType[*client.StatusError](err); ok {
 		return nil // the user is not allowed to see them
 	}
 	if err != nil || endpoints.Len() == 0 {

@@ -44,8 +44,7 @@ func listSection(key, entityType string) section {
 func nullIfRefused(s section) section {
 	return section{s.Key, func(p *routerView) (any, error) {
 		v, err := s.build(p)
-		var refused *client.StatusError
-		if errors.As(err, &refused) {
+		if _, ok := errors.AsType[*client.StatusError](err); ok {
 			return nil, nil
 		}
 		return v, err

@@ -75,12 +75,12 @@ func TestRedactURLs(t *testing.T) {
 }
 
 func TestIsSecretName(t *testing.T) {
-	for _, name := range strings.Fields("password saslPassword SASL_PASSWORD saslPasswords saslPasword saslPassowrd passcode saslPasseordText saslPasseord saslPasdword saslPasssord saslOassqord passwd pwd saslPass passphrase api-token") {
+	for name := range strings.FieldsSeq("password saslPassword SASL_PASSWORD saslPasswords saslPasword saslPassowrd passcode saslPasseordText saslPasseord saslPasdword saslPasssord saslOassqord passwd pwd saslPass passphrase api-token") {
 		if !IsSecretName(name) {
 			t.Errorf("%q is not recognized as a secret", name)
 		}
 	}
-	for _, name := range strings.Fields("saslUsername passwordFile passengers transport keyword host") {
+	for name := range strings.FieldsSeq("saslUsername passwordFile passengers transport keyword host") {
 		if IsSecretName(name) {
 			t.Errorf("%q is taken for a secret", name)
 		}

@@ -41,7 +41,7 @@ func TestVerdicts(t *testing.T) {
 	} {
 		for _, history := range histories {
 			var r Routes
-			for _, event := range strings.Fields(history) {
+			for event := range strings.FieldsSeq(history) {
 				events[event](&r)
 			}
 			if got, _ := r.Judge(q); got != want {

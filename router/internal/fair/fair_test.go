@@ -46,7 +46,7 @@ func play(t *testing.T, start func() (queue func(*client, string), send func() *
 	for name, c := range scripts {
 		queue, send := start()
 		clients, got := map[byte]*client{}, ""
-		for _, word := range strings.Fields(c.script) {
+		for word := range strings.FieldsSeq(c.script) {
 			clients[word[0]] = cmp.Or(clients[word[0]], &client{name: word[0]})
 			switch {
 			case word == ".":

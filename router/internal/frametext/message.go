@@ -22,7 +22,7 @@ var fieldNames = [...]string{
 // ignores unknown words. The first "all" or "none" overrides the rest of the list.
 func ParseMessageFields(s string) MessageFields {
 	var set MessageFields
-	for _, word := range strings.Split(s, ",") {
+	for word := range strings.SplitSeq(s, ",") {
 		switch word = strings.TrimSpace(word); word {
 		case "none":
 			return 0

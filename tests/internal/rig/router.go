@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -369,10 +370,8 @@ func (l *logLines) wait(limit time.Duration, done <-chan struct{}, match func(st
 		l.mu.Lock()
 		lines, more := l.lines[seen:], l.more
 		l.mu.Unlock()
-		for _, line := range lines {
-			if match(line) {
-				return true
-			}
+		if slices.ContainsFunc(lines, match) {
+			return true
 		}
 		seen += len(lines)
 		select {

@@ -88,7 +88,7 @@ func New(t testing.TB, topology string, opts Options) *Network {
 		}
 		return n.Nodes[id]
 	}
-	for _, way := range strings.Fields(topology) {
+	for way := range strings.FieldsSeq(topology) {
 		name, cost, _ := strings.Cut(way, ":")
 		from, to, ok := strings.Cut(strings.TrimRight(name, "'"), "-")
 		role, listener := "inter-router", "routers"
