@@ -16,12 +16,12 @@ func symbols(s ...amqp.Symbol) amqp.Raw { return raw(s) }
 // full has every field that a source and a target have.
 func full() (*amqp.Source, *amqp.Target) {
 	return &amqp.Source{
-			Address: amqp.Some("lr.s"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never", Timeout: amqp.Some(uint32(60)),
-			DistributionMode: "copy", Filter: raw(amqp.Map{{Key: amqp.Symbol("selector"), Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "a = 'b'"}}}),
-			DefaultOutcome: amqp.StateReleased, Outcomes: symbols("amqp:accepted:list", "amqp:modified:list"), Capabilities: symbols("queue", "shared"),
-		}, &amqp.Target{
-			Address: amqp.Some("lr.t"), Durable: amqp.Some(uint32(1)), ExpiryPolicy: "link-detach", Timeout: amqp.Some(uint32(7)), Capabilities: symbols("topic"),
-		}
+		Address: amqp.Some("lr.s"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never", Timeout: amqp.Some(uint32(60)),
+		DistributionMode: "copy", Filter: raw(amqp.Map{{Key: amqp.Symbol("selector"), Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "a = 'b'"}}}),
+		DefaultOutcome: amqp.StateReleased, Outcomes: symbols("amqp:accepted:list", "amqp:modified:list"), Capabilities: symbols("queue", "shared"),
+	}, &amqp.Target{
+		Address: amqp.Some("lr.t"), Durable: amqp.Some(uint32(1)), ExpiryPolicy: "link-detach", Timeout: amqp.Some(uint32(7)), Capabilities: symbols("topic"),
+	}
 }
 
 // RT L9 to L12: which parts of an attach are forwarded.
