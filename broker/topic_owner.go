@@ -54,8 +54,8 @@ func ownerFor(s *queue.Subscription, old *node, client queuelink.Owner) queuelin
 	switch {
 	case !mayHaveOwner(s):
 		return ""
-	case old != nil && old.subscription.owner() != "":
-		return old.subscription.owner()
+	case old != nil:
+		return old.subscription.owner().After(client)
 	}
 	return client
 }
@@ -69,7 +69,7 @@ func (s *subscription) setOwner(k *core, owner queuelink.Owner) error {
 	return err
 }
 
-// SetSubscriptionUser gives a client's subscription to a user, at any site. Without a user, it goes to the
+// SetSubscriptionUser gives a client's subscription to a user, in the form that management shows. Without a user, it goes to the
 // next one who attaches. Its consumers stay attached.
 func (b *Broker) SetSubscriptionUser(name, user string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
@@ -79,6 +79,6 @@ func (b *Broker) SetSubscriptionUser(name, user string) error {
 		case n.role != queue.Live:
 			return fmt.Errorf("the subscription %q is live at another site: change its user there", name)
 		}
-		return n.subscription.setOwner(k, queuelink.OwnerOf(queuelink.User(user, "", ""), ""))
+		return n.subscription.setOwner(k, queuelink.ParseOwner(user))
 	})
 }

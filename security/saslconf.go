@@ -1,6 +1,7 @@
 package security
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,10 +52,12 @@ func (s *SASL) SetsUpPasswords(l ListenerSettings) bool {
 // HasUsersFile reports whether passwords come from a users file, and not only from a Cyrus database.
 func (s *SASL) HasUsersFile() bool { return s.hasUsersFile }
 
-// LoadSASL reads <dir>/<name>.conf, or searches the system's directories if dir is empty. Users come from the stores that this file
+// LoadSASL reads <dir>/<name>.conf, where [EnvSASLPath] or else the system's directories replace an empty dir. Users come from the stores that this file
 // names and from usersPath, if set. Without any store, only mechanisms that need no password are offered. The faults are warnings
 // for the log; each names an attribute of the router section.
 func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) {
+	isConfigured := dir != ""
+	dir = cmp.Or(dir, os.Getenv(EnvSASLPath))
 	path, data, err := findSASLConf(dir, name)
 	if err != nil {
 		return nil, nil, err
@@ -91,7 +94,7 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 			stores = append(stores, newSASLDB(systemSASLDB, localRealms()))
 		}
 	} else if dir != "" && usersPath == "" {
-		s.isMissing = dir != os.Getenv(EnvSASLPath) // that variable may be set for other programs
+		s.isMissing = isConfigured // the variable may be set for other programs
 		warn("SASL configuration %s not found: no password can be checked", filepath.Join(dir, name+".conf"))
 	}
 	for _, file := range files {

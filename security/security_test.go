@@ -317,3 +317,15 @@ func TestClientMechanisms(t *testing.T) {
 		}
 	}
 }
+
+// SEC 4.8: only a saslConfigDir without its file closes the listeners, whatever the variable names.
+func TestMissingSASLConfiguration(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv(EnvSASLPath, dir)
+	for configured, want := range map[string]bool{dir: true, "": false} {
+		s, _, err := LoadSASL(configured, "qdrouterd", "")
+		if err != nil || s.SetsUpPasswords(ListenerSettings{}) != want {
+			t.Errorf("saslConfigDir %q: error %v, or a login is not required: %t", configured, err, !want)
+		}
+	}
+}

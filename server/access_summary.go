@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
+	"qdrouter/internal/bearer"
 	"qdrouter/policy"
 	"qdrouter/router"
 )
@@ -25,20 +26,18 @@ func DescribeAccess(cfg *config.Config) (list []ListenerAccess) {
 	return list
 }
 
-// sharedLoginWarnings returns a warning for each listener for routers that refuses every password.
+// sharedLoginWarnings returns a warning for each listener for routers that refuses its own passwords or tokens.
 func sharedLoginWarnings(cfg *config.Config) (remarks []*config.Problem) {
 	if cfg.Policy().Bool("enableVhostPolicy") || !slices.ContainsFunc(cfg.Of("listener"), (*config.Entity).IsForRouters) {
 		return nil
 	}
 	for _, l := range summarizeListeners(cfg, nil) {
-		if l.e.IsForRouters() && len(l.e.Managers()) == 0 && l.plan.settings.AuthenticatePeer && l.refusesAllLogins() {
-			remarks = append(remarks, l.e.Problem("", "", hostPort(l.e)+" admits "+sharedLoginText))
+		if refused := l.sharedLogins(); refused != "" {
+			remarks = append(remarks, l.e.Problem("", "", hostPort(l.e)+" "+refused))
 		}
 	}
 	return remarks
 }
-
-const sharedLoginText = "no router, because applications log in with the same passwords: list the routers' accounts in managers"
 
 // summarizeListeners returns nothing if the SASL configuration cannot be loaded. p may be nil.
 func summarizeListeners(cfg *config.Config, p *policy.Policy) (all []listenerSummary) {
@@ -79,8 +78,8 @@ func (l listenerSummary) connect() string {
 		return "the members of the cluster"
 	case e.IsForRouters() && l.policy == nil && len(e.Managers()) > 0:
 		who = "as a router, " + describeUsers(e.Managers())
-	case e.IsForRouters() && settings.AuthenticatePeer && l.refusesAllLogins():
-		return sharedLoginText
+	case l.sharedLogins() != "":
+		return "only some routers, or none: the listener " + l.sharedLogins()
 	case e.IsForRouters() && settings.AuthenticatePeer && l.policy == nil && l.s.policy != nil && l.s.policy.IsEnabled():
 		who = "as a router, any user who logs in and whom no policy group restricts"
 	case e.IsForRouters() && settings.AuthenticatePeer:
@@ -104,15 +103,24 @@ func (l listenerSummary) connect() string {
 	return who
 }
 
-// refusesAllLogins reports whether a listener for routers has no login that is not also one of applications.
-func (l listenerSummary) refusesAllLogins() bool {
-	mechanisms := strings.ToUpper(l.plan.settings.SASLMechanisms)
-	if l.s.cfg.Policy().Bool("enableVhostPolicy") || strings.Contains(mechanisms, sasl.External) || l.plan.settings.TokenIssuer != "" {
-		return false
+// sharedLogins says which logins a listener for routers refuses because applications have them too, or returns "".
+func (l listenerSummary) sharedLogins() string {
+	if !l.e.IsForRouters() || len(l.e.Managers()) > 0 || !l.plan.settings.AuthenticatePeer || l.s.cfg.Policy().Bool("enableVhostPolicy") {
+		return ""
 	}
+	var kinds []string
+	passwords, tokens := l.s.sasl.Accepts(l.plan.settings)
 	o := l.terms.options
-	o.SASL, o.Authenticated = sasl.Plain, true
-	return l.s.isApplicationsLogin(l.terms, &o)
+	if o.SASL, o.Authenticated = sasl.Plain, true; passwords && l.s.isApplicationsLogin(l.terms, &o) {
+		kinds = append(kinds, "passwords")
+	}
+	if o.Token = new(bearer.Login); tokens && l.s.isApplicationsLogin(l.terms, &o) {
+		kinds = append(kinds, "tokens")
+	}
+	if len(kinds) == 0 {
+		return ""
+	}
+	return "refuses routers' " + strings.Join(kinds, " and ") + ", because applications log in with the same: list the routers' accounts in managers"
 }
 
 func (l listenerSummary) manage() string {

@@ -143,7 +143,7 @@ func (s *Server) listenerRefusalOf(o *router.Opening) (told, why string) {
 		return "", ""
 	case len(now.Granted.Managers) > 0:
 		return fmt.Sprintf("a router has all rights, and the user %s is not among the listener's managers", now.User), ""
-	case !now.HasLoggedIn():
+	case !now.HasLoggedIn(), now.Granted.Anonymous && !now.Granted.NeedsLogin: // any peer may join without a login
 		return "", ""
 	case !s.policy.IsEnabled() && s.isApplicationsLogin(t, &now):
 		return fmt.Sprintf("a router has all rights, and applications log in like the user %s: list the routers' accounts in the listener's managers", now.User), ""

@@ -145,6 +145,7 @@ func TestWhoMayJoinAsARouter(t *testing.T) {
 		{"role: edge", loginListener("apps", "managers: admin"), "app", "applications log in like the user app"},
 		{"role: edge", loginListener("apps", "managers: admin"), "admin", ""},
 		{"role: edge\nmanagers: hub", loginListener("apps"), "hub", ""},
+		{"role: edge\nauthenticatePeer: no", loginListener("apps"), "app", ""},
 		{"role: inter-router", policy, "app", "the policy restricts the user app"},
 		{"role: inter-router\nmanagers: app", policy, "app", ""},
 		{"role: inter-router", policy, "admin", ""},
@@ -234,7 +235,9 @@ func TestCheckWarnsOfSitesLoginsAndTargets(t *testing.T) {
 	users := usersOf(t, "shop")
 	uplinks := section("listener", "host: 127.0.0.1", "port: 1", "role: edge")
 	for _, tt := range []struct{ conf, warning string }{
-		{loginListener("apps"), "applications log in with the same passwords"},
+		{loginListener("apps"), "refuses routers' passwords, because"},
+		{loginListener("apps") + loginListener("both", "role: edge", "saslMechanisms: EXTERNAL PLAIN"), "127.0.0.1:0 refuses routers' passwords"},
+		{loginListener("apps", "saslMechanisms: XOAUTH2", "tokenIssuer: corp") + loginListener("tokens", "role: edge", "tokenIssuer: corp") + corpKey.Section(t, "corp"), "refuses routers' tokens"},
 		{loginListener("apps", "saslMechanisms: XOAUTH2", "tokenIssuer: corp") + strings.Replace(corpKey.Section(t, "corp"), "groupsClaim: groups", "", 1), ""},
 		{loginListener("apps") + defaultVhost(groupOf("shop", `"targets": "$management"`)), "If its users are sites, remove that target"},
 		{loginListener("apps") + defaultVhost(groupOf("shop", `"targets": "$management", "managementScope": "router"`)), ""},

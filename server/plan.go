@@ -138,7 +138,7 @@ func portFault(e *config.Entity) string {
 // loadSASL reads the SASL configuration. It fails if the required listener could not listen with it.
 func loadSASL(cfg *config.Config) (*security.SASL, []security.Fault, error) {
 	rt := cfg.Router()
-	sasl, warnings, err := security.LoadSASL(saslDir(rt), rt.Str("saslConfigName"), rt.Str("usersFile"))
+	sasl, warnings, err := security.LoadSASL(rt.Str("saslConfigDir"), rt.Str("saslConfigName"), rt.Str("usersFile"))
 	if err != nil {
 		return nil, nil, loadError(rt.Problem("saslConfigDir", "CError", err.Error()))
 	}

@@ -104,7 +104,7 @@ func (s *Server) loadForReload(load func() (*config.Config, error)) (own, cfg *c
 func (s *Server) apply(cfg *config.Config) (r ReloadResult, err error) {
 	// A new listener must not admit anonymous clients while the file's users wait for a restart.
 	rt := cfg.Router()
-	next, _, _ := security.LoadSASL(saslDir(rt), rt.Str("saslConfigName"), rt.Str("usersFile")) // holdRestart reports its error
+	next, _, _ := security.LoadSASL(rt.Str("saslConfigDir"), rt.Str("saslConfigName"), rt.Str("usersFile")) // holdRestart reports its error
 	former := s.nextSASL.Swap(next)
 	if r.Reload, err = s.agent.Reload(cfg); err != nil {
 		s.nextSASL.Store(former)

@@ -284,14 +284,6 @@ func (s *Server) newAgent() (*management.Agent, error) {
 	})
 }
 
-// saslDir returns the directory of the SASL configuration (CFG A29, M14).
-func saslDir(rt *config.Entity) string {
-	if dir := rt.Str("saslConfigDir"); dir != "" {
-		return dir
-	}
-	return os.Getenv(security.EnvSASLPath)
-}
-
 func (s *Server) mode() router.Mode { return router.Mode(s.cfg.Router().Str("mode")) }
 
 // Ready returns a channel that is closed once Run has tried to bind every listener and has started the connectors.

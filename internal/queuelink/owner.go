@@ -61,6 +61,21 @@ func (o Owner) Site() string {
 	return strings.TrimPrefix(string(o[len(o.quotedName()):]), siteMark)
 }
 
+// After returns the owner once a client has been admitted. A subscription without an owner goes to that
+// client, and so does one whose owner has no name, if the client is at the same site.
+func (o Owner) After(client Owner) Owner {
+	if o == "" || (o.quotedName() == "" && o.Site() == client.Site()) {
+		return client
+	}
+	return o
+}
+
+// ParseOwner is the inverse of [Owner.String].
+func ParseOwner(text string) Owner {
+	name, site, _ := strings.Cut(text, siteMark)
+	return OwnerOf(User(name, "", ""), Identifier(site))
+}
+
 // Check returns why a client may not use a subscription of o, or nil. stated has what policy allows the
 // client. The error names neither the owner nor its site.
 func (o Owner) Check(client Owner, stated Subscriber, clientID, name string) *amqp.Error {
@@ -68,7 +83,7 @@ func (o Owner) Check(client Owner, stated Subscriber, clientID, name string) *am
 	switch {
 	case o.Site() != "" && client.Site() != "" && o.Site() != client.Site() && !stated.SponsorListed:
 		why = "a client of a site with another login: use another client id than %q, or have an operator set the user of the subscription %q to your user name"
-	case o != "" && o.quotedName() != client.quotedName() && !stated.Listed:
+	case o.After(client) != client && o.quotedName() != client.quotedName() && !stated.Listed:
 		why = "another user: use another client id than %q, list it in the clientIds of your policy group, or have an operator update the user of the subscription %q"
 	default:
 		return nil

@@ -50,13 +50,18 @@ func TestWhoMayUseASubscription(t *testing.T) {
 		{"the same, listed by the site", atE(alice), atF(alice), listed, otherSite},
 		{"the same, listed by the hub", atE(alice), atF(alice), siteListed, admitted},
 		{"another site without logins", atE(anonymous), atF(anonymous), none, otherSite},
-		{"a user after a site's client without a login", atE(anonymous), atE(bob), none, otherUser},
+		{"a user after a site's client without a login", atE(anonymous), atE(bob), none, admitted},
+		{"the same at the hub", atE(anonymous), bob, none, otherUser},
+		{"the same at another site", atE(anonymous), atF(bob), none, otherSite},
 		{"a name that imitates a site", atE(alice), named("alice at site E", ""), none, otherUser},
 	} {
 		owner := OwnerOf(c.creator.user, c.creator.site)
 		err := owner.Check(OwnerOf(c.client.user, c.client.site), c.stated, "till", "prices")
 		if (err == nil) != (c.want == admitted) || (err != nil && !(IsOtherOwner(err) && strings.Contains(err.Description, c.want))) {
 			t.Errorf("%s: %v at the subscription of %s: %v, want %q", c.name, c.client, owner, err, c.want)
+		}
+		if parsed := ParseOwner(owner.String()); parsed != owner && !strings.Contains(c.name, "long") {
+			t.Errorf("%s: the owner %s is read back as %q", c.name, owner, string(parsed))
 		}
 		for _, charged := range []client{named("carol", "acme/"), atF(named("carol", "acme/"))} {
 			copied := owner.QuotaUser(charged.user)

@@ -2,9 +2,7 @@ package client
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"math"
 	"math/big"
 	"strconv"
@@ -73,20 +71,12 @@ func floatText(v float64) string {
 
 // ParseJSON parses exactly one JSON value. Maps keep the order of their entries; for a duplicate key, the last value wins.
 func ParseJSON(text []byte) (any, error) {
+	if err := json.Unmarshal(text, new(json.RawMessage)); err != nil { // its errors are clearer than those of Decoder.Token
+		return nil, err
+	}
 	d := json.NewDecoder(strings.NewReader(string(text)))
 	d.UseNumber()
-	v, err := parseValue(d)
-	if err == nil {
-		if _, err = d.Token(); err == io.EOF {
-			return v, nil
-		} else if err == nil {
-			err = errors.New("more than one value")
-		}
-	}
-	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		err = errors.New("unexpected end of JSON input")
-	}
-	return nil, err
+	return parseValue(d)
 }
 
 // parseValue reads the next value from d, as nil, a bool, a string, a number (see parseNumber), a []any or a Map.

@@ -51,8 +51,9 @@ func TestParseJSON(t *testing.T) {
 		``:                      "unexpected end of JSON input",
 		`{"a": `:                "unexpected end of JSON input",
 		`[1, 2`:                 "unexpected end of JSON input",
-		`{} {}`:                 "more than one value",
+		`{} {}`:                 "after top-level value",
 		`{a}`:                   "invalid character",
+		`{name: "q"}`:           "object key string",
 		`36893488147419103232`:  "out of range",
 		`-36893488147419103232`: "out of range",
 	} {

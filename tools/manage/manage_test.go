@@ -195,7 +195,7 @@ func TestErrors(t *testing.T) {
 		{Options{Type: "nosuch"}, []string{"update", "a=x"}, "", "ValidationError: No such entity type '" + prefix + "nosuch'"},
 		{Options{Stdin: true}, []string{"create"}, "5", "ValueError: stdin is not a JSON map or list"},
 		{Options{Stdin: true}, []string{"create"}, "{", "JSONDecodeError: stdin: unexpected end of JSON input"},
-		{Options{Body: "{bad"}, []string{"op"}, "", "ValueError: Invalid JSON '{bad': invalid character 'b' looking for beginning of value"},
+		{Options{Body: "{bad"}, []string{"op"}, "", "ValueError: Invalid JSON '{bad': invalid character 'b' looking for beginning of object key string"},
 		{Options{Properties: "[1]"}, []string{"op"}, "", "ValueError: --properties is not a JSON map"},
 	} {
 		r := &router{}
