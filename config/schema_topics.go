@@ -95,7 +95,7 @@ var topicTypes = []EntityType{
 			{Name: "clientId", Type: String, Wire: "string", Nullable: true, Head: "client",
 				Description: "container id of the subscriber, which is the JMS client id. Null for a global shared subscription"},
 			{Name: "user", Type: String, Wire: "string", Nullable: true, Update: true,
-				Description: "user to whom a durable or shared subscription with a client id belongs. If null or empty, it goes to the next user who attaches"},
+				Description: "user to whom a durable or shared subscription with a client id belongs, or NAME at site LOGIN for a client of a restricted site. If null or empty, it goes to the next user who attaches"},
 			{Name: "subscriptionName", Type: String, Wire: "string", Nullable: true, Head: "subscription",
 				Description: "name that the subscriber gave it. Null unless it is durable or shared"},
 			{Name: "durable", Type: Boolean, Wire: "boolean", Head: "durable",

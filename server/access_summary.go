@@ -79,7 +79,7 @@ func (l listenerSummary) connect() string {
 	case e.IsForRouters() && l.policy == nil && len(e.Managers()) > 0:
 		who = "as a router, " + describeUsers(e.Managers())
 	case l.sharedLogins() != "":
-		return "only some routers, or none: the listener " + l.sharedLogins()
+		who = "as a router, any user who logs in, except with a password or token that is valid for applications"
 	case e.IsForRouters() && settings.AuthenticatePeer && l.policy == nil && l.s.policy != nil && l.s.policy.IsEnabled():
 		who = "as a router, any user who logs in and whom no policy group restricts"
 	case e.IsForRouters() && settings.AuthenticatePeer:
@@ -120,7 +120,7 @@ func (l listenerSummary) sharedLogins() string {
 	if len(kinds) == 0 {
 		return ""
 	}
-	return "refuses routers' " + strings.Join(kinds, " and ") + ", because applications log in with the same: list the routers' accounts in managers"
+	return "refuses routers' " + strings.Join(kinds, " and ") + ", because applications can log in with them too: list the routers' accounts in managers"
 }
 
 func (l listenerSummary) manage() string {

@@ -82,7 +82,7 @@ func (o Owner) Check(client Owner, stated Subscriber, clientID, name string) *am
 	var why string
 	switch {
 	case o.Site() != "" && client.Site() != "" && o.Site() != client.Site() && !stated.SponsorListed:
-		why = "a client of a site with another login: use another client id than %q, or have an operator set the user of the subscription %q to your user name"
+		why = "a client of a site with another login: use another client id than %q, or have an operator update the user of the subscription %q"
 	case o.After(client) != client && o.quotedName() != client.quotedName() && !stated.Listed:
 		why = "another user: use another client id than %q, list it in the clientIds of your policy group, or have an operator update the user of the subscription %q"
 	default:

@@ -1,6 +1,7 @@
 package topics
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -163,6 +164,10 @@ func TestSubscriptionOfASiteDependsOnlyOnItsLogin(t *testing.T) {
 		s.FindSubscription("prices").ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "a site with another login")
 		s.Conn.Close()
 
+		update := amqp.Map{{Key: "operation", Value: "UPDATE"}, {Key: "type", Value: "org.apache.qpid.dispatch.subscription"}, {Key: "name", Value: "news/$sub/till/prices"}}
+		if _, err := hub.Agent(t).Request(update, amqp.Map{{Key: "user", Value: "alice at site "}}); err == nil || !strings.Contains(err.Error(), "names no site") {
+			t.Errorf("a user with an empty site gets %v", err)
+		}
 		updateAt(t, hub, "subscription", "news/$sub/till/prices", Attributes{"user": "alice"})
 		resumeAt(otherLogin, home, atHub)
 		tillAs(t, home, "bob").Receiver("news", DurableSubscriber("prices")).ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "another user")
