@@ -52,11 +52,11 @@ func (c *conn) admitToLog(n *node, a *amqp.Attach, forClient bool) (*logPeer, *a
 const anyPeer = "*"
 
 // authorize returns an error unless the peer matches the bridgeUser or bridgeRouter of the source
-// n. A source without them admits the broker of any router. A broker without a router cannot
-// identify its peers, and then admits all.
+// n. A source without them admits the broker of any router, and a bridge that connects as a manager, who
+// could set bridgeUser anyway. A broker without a router cannot identify its peers, and then admits all.
 func (p *logPeer) authorize(n *node) *amqp.Error {
 	switch access := n.q.Definition.Access; {
-	case access == queue.Access{} && (p.Broker != "" || p.conn.b.opts.Router == ""):
+	case access == queue.Access{} && (p.Broker != "" || (p.Manages && p.linkID != "") || p.conn.b.opts.Router == ""):
 		return nil
 	case p.Broker != "" && access.Routers != "" && slices.Contains(strings.Split(access.Routers, ","), p.Router):
 		return nil

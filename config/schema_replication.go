@@ -18,7 +18,7 @@ var replicationTypes = []EntityType{
 				Description: "whether to create a link route for the source's name automatically. If false, bridges must reach it through a linkRoute, autoLinks or a listener with role broker"},
 			{Name: "bridgeUser", Type: String, Wire: "string", Nullable: true, Create: true,
 				Description: "user name with which the bridge's connector authenticates, or anonymous. * admits any peer, which a bridge behind autolinks needs. " +
-					"Without this and bridgeRouter, the brokers of all routers of the network can receive the events, and no client can"},
+					"Without this and bridgeRouter, the brokers of all routers of the network can receive the events, and so can a bridge that connects as a manager of the network"},
 			{Name: "bridgeRouter", Type: String, Wire: "string", Nullable: true, Create: true,
 				Description: "for sites in the same router network: id of the router that runs the bridge, or a comma-separated list of the ids of a cluster's routers"},
 			{Name: "maxSize", Type: Integer, Wire: "long", Create: true, Amount: true,

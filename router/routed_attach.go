@@ -490,6 +490,7 @@ func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	switch {
 	case !c.opts.Role.OfRouters():
 		origin, name = rl.core.clientOrigin(&c.opts), strings.ReplaceAll(next.Name, "@", "|")
+		origin.Manages = c.principal().ManagesNetwork()
 	case strings.Contains(name, "@") || origin.Router == "":
 		origin = queuelink.Origin{Router: c.ContainerID(), Relayed: true}
 	}

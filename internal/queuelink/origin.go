@@ -33,6 +33,7 @@ type Origin struct {
 	Connection uint64
 	Broker     string // the peer is this embedded broker of Router
 	User, Host string // the user and network address of a peer that is not an embedded broker
+	Manages    bool   // the peer may change the whole network, and use every address
 }
 
 // String names the peer in logs and errors.
@@ -60,13 +61,14 @@ func CutOrigin(properties amqp.Raw) (o Origin, rest amqp.Raw) {
 		o.Broker, _ = fields[3].(string)
 		o.User, _ = fields[4].(string)
 		o.Host, _ = fields[5].(string)
+		o.Manages = field[bool](fields, 6)
 	}
 	return o, rest
 }
 
 // AddTo returns link properties with the origin. Properties that cannot be decoded are dropped.
 func (o Origin) AddTo(properties amqp.Raw) amqp.Raw {
-	fields := amqp.List{o.Router, o.Relayed, o.Connection, o.Broker, o.User, o.Host}
+	fields := amqp.List{o.Router, o.Relayed, o.Connection, o.Broker, o.User, o.Host, o.Manages}
 	return amqp.AppendValue(nil, append(propertyMap(properties), amqp.MapEntry{Key: propertyOrigin, Value: fields}))
 }
 

@@ -33,6 +33,10 @@ func TestIdentitiesOfARestrictedEdge(t *testing.T) {
 		o, _ := queuelink.CutOrigin(p)
 		return o.Router + " " + o.User
 	}
+	manages := func(p amqp.Raw) string {
+		o, _ := queuelink.CutOrigin(p)
+		return fmt.Sprint(o.Manages)
+	}
 	for _, tt := range []struct {
 		name, address string
 		stated        amqp.Raw
@@ -55,6 +59,7 @@ func TestIdentitiesOfARestrictedEdge(t *testing.T) {
 		{"its bridge", "log", queuelink.Origin{Router: "E", Broker: "b"}.AddTo(nil), origin, "E "},
 		{"another router's bridge", "log", queuelink.Origin{Router: "B", Broker: "b"}.AddTo(nil), origin, " "},
 		{"a bridge's user", "log", queuelink.Origin{Router: "E", User: "replicator"}.AddTo(nil), origin, "E shop"},
+		{"its manager", "log", queuelink.Origin{Router: "E", User: "root", Manages: true}.AddTo(nil), manages, "false"},
 	} {
 		a, got := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(tt.address)}, Properties: tt.stated}, "refused"
 		if c.Vouch(a, address.NameOf(RequestedAddress(a)), time.Unix(1, 0)) {

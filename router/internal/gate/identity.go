@@ -144,6 +144,7 @@ func (s *statement) confineRoutedLink() {
 		if origin.User != "" {
 			origin.User = s.User
 		}
+		origin.Manages = false
 		s.attach.Properties = origin.AddTo(rest)
 	}
 }

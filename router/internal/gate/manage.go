@@ -61,10 +61,14 @@ func (r *Rights) allowed(space address.Space) access.Permissions {
 	return p
 }
 
-// ManagesNetwork reports whether a group has every right of a router: it may use every address, and
-// is granted the management of the whole network.
+// ManagesNetwork is [Principal.ManagesNetwork] for a user of a group.
 func (r *Rights) ManagesNetwork(user string) bool {
-	who := Principal{Rights: r, User: user}
+	return Principal{Rights: r, User: user}.ManagesNetwork()
+}
+
+// ManagesNetwork reports whether the peer has every right of a router: it may use every address, and
+// is granted the management of the whole network.
+func (who Principal) ManagesNetwork() bool {
 	may := who.Permissions()
 	return may.Change && may.Scope == access.Network && who.UsesAll()
 }
