@@ -63,7 +63,7 @@ func (p *logPeer) authorize(n *node) *amqp.Error {
 	case access.User == anyPeer || (p.User != "" && p.User == access.User):
 		return nil
 	}
-	return errNotTheBridge(n, p.String()+", which its bridgeRouter and bridgeUser do not name")
+	return errNotTheBridge(n, p.String()+", which its bridgeRouter and bridgeUser do not name: set one of them at the source")
 }
 
 // namesBridge reports whether the settings of a source single out its bridge.

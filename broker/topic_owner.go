@@ -77,7 +77,7 @@ func (b *Broker) SetSubscriptionUser(name, user string) error {
 		switch {
 		case !mayHaveOwner(&n.q.Definition.Subscription):
 			return fmt.Errorf("%q has no user: it is not a durable or shared subscription with a client id", name)
-		case strings.HasSuffix(strings.TrimSpace(user), " at site"):
+		case strings.HasSuffix(strings.TrimRight(user, " "), " at site"):
 			return fmt.Errorf("the user %q names no site: write NAME at site LOGIN, or only NAME", user)
 		case n.role != queue.Live:
 			return fmt.Errorf("the subscription %q is live at another site: change its user there", name)

@@ -489,8 +489,7 @@ func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	name := a.Name
 	switch {
 	case !c.opts.Role.OfRouters():
-		origin, name = rl.core.clientOrigin(&c.opts), strings.ReplaceAll(next.Name, "@", "|")
-		origin.Manages = c.principal().ManagesNetwork()
+		origin, name = rl.core.clientOrigin(&c.opts, c.principal()), strings.ReplaceAll(next.Name, "@", "|")
 	case strings.Contains(name, "@") || origin.Router == "":
 		origin = queuelink.Origin{Router: c.ContainerID(), Relayed: true}
 	}
@@ -505,8 +504,8 @@ func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 
 // clientOrigin returns the origin that identifies the peer of a connection. The peer must not be a
 // router.
-func (r *Router) clientOrigin(o *ConnOptions) queuelink.Origin {
-	origin := queuelink.Origin{Router: r.opts.ID, Connection: o.ID, Broker: o.Broker, Host: o.Host}
+func (r *Router) clientOrigin(o *ConnOptions, who gate.Principal) queuelink.Origin {
+	origin := queuelink.Origin{Router: r.opts.ID, Connection: o.ID, Broker: o.Broker, Host: o.Host, Manages: who.ManagesNetwork()}
 	if o.Incoming { // the user of a connector is this router's own
 		origin.User = o.User
 	}
@@ -514,4 +513,4 @@ func (r *Router) clientOrigin(o *ConnOptions) queuelink.Origin {
 }
 
 // Origin identifies the client of a listener of role broker to a replication source.
-func (v *Visitor) Origin() queuelink.Origin { return v.r.clientOrigin(&v.o) }
+func (v *Visitor) Origin() queuelink.Origin { return v.r.clientOrigin(&v.o, v.principal()) }
