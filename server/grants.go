@@ -54,6 +54,9 @@ func (s *Server) termsOf(e *config.Entity, p *listenerPlan) *terms {
 	if e.Has("cluster") && p.profile != nil {         // its TLS admits only the members
 		p.options.Granted.Managers = []string{"*"}
 	}
+	if e.Str("role") == "broker" { // managers has no effect there, so it must not admit anybody to a replicationSource
+		p.options.Granted.Managers = nil
+	}
 	passwords, _ := s.sasl.Accepts(p.settings)
 	return &terms{p.options, e.TrustsOwnAccount(), servesAMQP(e), passwords || p.settings.SASLPlugin != "", p.profile}
 }
