@@ -88,7 +88,11 @@ func (r *testServer) awaitSubscriptions(want ...string) {
 	}()
 	eventually(r.t, fmt.Sprintf("the subscriptions %q", want), func() bool {
 		got = nil
-		for _, s := range r.Broker("broker").List(broker.KindSubscription, "").Subscriptions() {
+		b := r.Broker("broker")
+		if b == nil { // a broker that the file no longer needs is closed soon after its last topic is deleted
+			return len(want) == 0
+		}
+		for _, s := range b.List(broker.KindSubscription, "").Subscriptions() {
 			got = append(got, fmt.Sprintf("%s %s %d %d", s.Definition.Subscription.Topic, s.Definition.Subscription.Name, s.Consumers, s.Count))
 		}
 		return slices.Equal(got, want)
@@ -410,6 +414,9 @@ func TestReloadKeepsTopicWithDurableSubscription(t *testing.T) {
 
 			r.mustReload(listenerL + rest)
 			r.manage("delete --type topic --identity broker/$news ifEmpty=no")
+			if rest == "" {
+				eventually(t, "the default broker to be closed", func() bool { return r.Broker("broker") == nil })
+			}
 			r.awaitSubscriptions()
 		})
 	}
