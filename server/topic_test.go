@@ -88,11 +88,7 @@ func (r *testServer) awaitSubscriptions(want ...string) {
 	}()
 	eventually(r.t, fmt.Sprintf("the subscriptions %q", want), func() bool {
 		got = nil
-		b := r.Broker("broker")
-		if b == nil { // a broker that the file no longer needs is closed soon after its last topic is deleted
-			return len(want) == 0
-		}
-		for _, s := range b.List(broker.KindSubscription, "").Subscriptions() {
+		for _, s := range r.Broker("broker").List(broker.KindSubscription, "").Subscriptions() {
 			got = append(got, fmt.Sprintf("%s %s %d %d", s.Definition.Subscription.Topic, s.Definition.Subscription.Name, s.Consumers, s.Count))
 		}
 		return slices.Equal(got, want)
@@ -416,8 +412,9 @@ func TestReloadKeepsTopicWithDurableSubscription(t *testing.T) {
 			r.manage("delete --type topic --identity broker/$news ifEmpty=no")
 			if rest == "" {
 				eventually(t, "the default broker to be closed", func() bool { return r.Broker("broker") == nil })
+			} else {
+				r.awaitSubscriptions()
 			}
-			r.awaitSubscriptions()
 		})
 	}
 }

@@ -202,7 +202,7 @@ func TestBridgeKeepsItsConnectorThroughARestart(t *testing.T) {
 	t.Parallel()
 	first, second := NewRouter(t, "host1", "standalone", []string{StoreSection(t)}), NewRouter(t, "host2", "standalone", []string{StoreSection(t)})
 	Start(first, second)
-	mustManage(first, `[{"type": "replicationSource", "name": "events", "bridgeUser": "anonymous"}, {"type": "queue", "name": "q", "generateQueueEvents": 2}]`, "create", "--stdin")
+	mustManage(first, `[{"type": "replicationSource", "name": "events"}, {"type": "queue", "name": "q", "generateQueueEvents": 2}]`, "create", "--stdin")
 	mustManage(second, "", "create", "--type", "connector", "name=to-first", "role=route-container", fmt.Sprint("port=", first.Clients))
 	mustManage(second, "", "create", "--type", "replicationBridge", "name=bridge", "source=events", "connector=to-first")
 	first.Publish("q", "a")
