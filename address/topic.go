@@ -3,7 +3,6 @@ package address
 import (
 	"bytes"
 	"slices"
-	"strings"
 	"sync"
 )
 
@@ -73,12 +72,10 @@ func (m MatchMethod) tokens(key string) (list []string) {
 // Valid reports whether key is a valid binding key: it has at least one token, and with MatchMQTT '#' is only the last.
 func (m MatchMethod) Valid(key string) bool {
 	tokens := m.tokens(key)
-	if m == MatchMQTT && len(tokens) > 0 && strings.Contains(key, AnyTokens) {
-		if slices.Contains(tokens[:len(tokens)-1], AnyTokens) {
-			return false
-		}
+	if len(tokens) == 0 {
+		return false
 	}
-	return len(tokens) > 0
+	return m != MatchMQTT || !slices.Contains(tokens[:len(tokens)-1], AnyTokens)
 }
 
 // Topics finds all binding keys that match a subject. It is built once and then only read. The values are small integers chosen by

@@ -193,8 +193,8 @@ func (c *connector) reportFailure(r dialResult) {
 		where = r.to.hostPort()
 		lastError = "alternate " + where + ": " + why // the tools show it beside the connector's host
 	}
-	text := fmt.Sprintf("[C%d] Connection to %s failed: %s", r.id, where, failureText(r.err))
-	shouldLog, after := c.streak.add(failureText(r.err))
+	text := fmt.Sprintf("[C%d] Connection to %s failed: %s", r.id, where, transport.FailureText(r.err))
+	shouldLog, after := c.streak.add(transport.FailureText(r.err))
 	c.mu.Unlock()
 
 	if setup, ok := errors.AsType[*security.SetupError](r.err); ok && shouldLog {
@@ -259,14 +259,6 @@ func (c *connector) info() management.ConnectorStatus {
 
 func truncateConnectionMsg(text string) string {
 	return safetext.Truncate(safetext.Redact(text), maxConnectionMsg)
-}
-
-// failureText formats the error that ended a connection for the log, as "condition description".
-func failureText(err error) string {
-	if e, ok := errors.AsType[*amqp.Error](err); ok {
-		return string(e.Condition) + " " + e.Description
-	}
-	return err.Error()
 }
 
 // newConnector creates a connector without starting it. The password or token is read for each attempt, because its file may appear or

@@ -28,8 +28,8 @@ func FailureReason(err error) string {
 	return err.Error()
 }
 
-// failureText formats the error that ended a connection for the log, as "condition description".
-func failureText(err error) string {
+// FailureText formats the error that ended a connection for the log, as "condition description".
+func FailureText(err error) string {
 	if e, ok := errors.AsType[*amqp.Error](err); ok {
 		return string(e.Condition) + " " + e.Description
 	}

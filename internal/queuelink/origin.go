@@ -55,12 +55,12 @@ const propertyOrigin amqp.Symbol = "qd.origin"
 func CutOrigin(properties amqp.Raw) (o Origin, rest amqp.Raw) {
 	fields, rest := cutProperty(properties, propertyOrigin)
 	if len(fields) >= 6 {
-		o.Router, _ = fields[0].(string)
-		o.Relayed, _ = fields[1].(bool)
-		o.Connection, _ = fields[2].(uint64)
-		o.Broker, _ = fields[3].(string)
-		o.User, _ = fields[4].(string)
-		o.Host, _ = fields[5].(string)
+		o.Router = field[string](fields, 0)
+		o.Relayed = field[bool](fields, 1)
+		o.Connection = field[uint64](fields, 2)
+		o.Broker = field[string](fields, 3)
+		o.User = field[string](fields, 4)
+		o.Host = field[string](fields, 5)
 		o.Manages = field[bool](fields, 6)
 	}
 	return o, rest

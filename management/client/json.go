@@ -71,7 +71,8 @@ func floatText(v float64) string {
 
 // ParseJSON parses exactly one JSON value. Maps keep the order of their entries; for a duplicate key, the last value wins.
 func ParseJSON(text []byte) (any, error) {
-	if err := json.Unmarshal(text, new(json.RawMessage)); err != nil { // its errors are clearer than those of Decoder.Token
+	// Unmarshal checks the syntax first, because its errors are clearer than those of Decoder.Token.
+	if err := json.Unmarshal(text, new(json.RawMessage)); err != nil {
 		return nil, err
 	}
 	d := json.NewDecoder(strings.NewReader(string(text)))
