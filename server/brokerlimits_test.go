@@ -10,6 +10,7 @@ import (
 
 	goamqp "github.com/Azure/go-amqp"
 
+	"qdrouter/internal/base/sysmem"
 	"qdrouter/web"
 )
 
@@ -27,6 +28,20 @@ func TestDefaultBrokerLimit(t *testing.T) {
 		}
 		if got := defaultBrokerLimit(parse(t, section("router", attrs...)), tt.available); got != tt.want {
 			t.Errorf("messageMemory %q with %d bytes available: %d, want %d", tt.messageMemory, tt.available, got, tt.want)
+		}
+	}
+}
+
+// The sizing rule: the base memory, messageMemory, and each broker's maxMemory and cache take at most three quarters of a container.
+func TestDefaultLimitsFitTheSizingRule(t *testing.T) {
+	for _, mib := range []int64{96, 128, 256, 512, 1024, 4096, 65536} {
+		text := section("router", "id: R")
+		for brokers := int64(1); brokers <= 4; brokers++ {
+			text += section("broker", fmt.Sprint("name: b", brokers), fmt.Sprint("dataDir: d", brokers))
+			limit := defaultBrokerLimit(parse(t, text), mib<<20)
+			if sum := 22<<20 + defaultMessageMemory(mib<<20) + brokers*(limit+min(limit/2, 64<<20)); sum > mib<<20/4*3 {
+				t.Errorf("%d brokers in %d MiB: the defaults add up to %d MiB", brokers, mib, sum>>20)
+			}
 		}
 	}
 }
@@ -55,9 +70,9 @@ func TestBrokerLimitsFollowTheConfiguration(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(min(128<<20, availableMemory()/4), 1<<20)
+	check(min(128<<20, sysmem.Available()/4), 1<<20)
 	reload(conf("200M", "defaultQueueLimit: 2M"))
-	check(min(200<<20, availableMemory()/4), 2<<20)
+	check(min(200<<20, sysmem.Available()/4), 2<<20)
 	reload(conf("200M", "maxMemory: 10M"))
 	check(10<<20, 100<<20)
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/config"
+	"qdrouter/internal/base/sysmem"
 	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/management"
@@ -118,7 +119,7 @@ func (s *Server) apply(cfg *config.Config) (r ReloadResult, err error) {
 		s.warnUnimplemented(cfg.Unimplemented)
 	}
 	s.limiter.setLimit(connectionLimit(cfg))
-	s.brokerLimit.Store(defaultBrokerLimit(cfg, availableMemory()))
+	s.brokerLimit.Store(defaultBrokerLimit(cfg, sysmem.Available()))
 	if size := messageMemory(cfg); s.router.SetMessageMemory(size) {
 		r.Done = append(r.Done, "router messageMemory changed to "+formatKiB(uint64(size)>>10))
 	}

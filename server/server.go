@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/base/sysmem"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/problem"
 	"qdrouter/linkroute"
@@ -187,7 +188,7 @@ func (s *Server) applyConfig() error {
 
 	s.logf(logging.Server, logging.Info, "Container Name: %s", rt.Str("id"))
 	distribution, _ := router.ParseDistribution(rt.Str("defaultDistribution"))
-	s.brokerLimit.Store(defaultBrokerLimit(s.cfg, availableMemory()))
+	s.brokerLimit.Store(defaultBrokerLimit(s.cfg, sysmem.Available()))
 	s.router = router.New(router.Options{
 		ID:                  rt.Str("id"),
 		Area:                "0",

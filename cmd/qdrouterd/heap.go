@@ -1,6 +1,7 @@
 package main
 
 import (
+	"math"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -20,6 +21,18 @@ func tuneGC() {
 		percent := gcPercentFor(0)
 		debug.SetGCPercent(percent)
 		retuneAfterGC(percent)
+	}
+}
+
+// memoryLimitPercent is the share of the available memory that the Go runtime may use. The rest is for the program's code and the
+// kernel's socket buffers, which a container's limit includes.
+const memoryLimitPercent = 85
+
+// limitMemory makes the garbage collector keep the process within the available bytes (MaxInt64 = unknown), unless GOMEMLIMIT is
+// set. Without a limit, the heap grows to twice the memory in use.
+func limitMemory(available int64) {
+	if os.Getenv("GOMEMLIMIT") == "" && available != math.MaxInt64 {
+		debug.SetMemoryLimit(available / 100 * memoryLimitPercent)
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"math"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -23,6 +24,25 @@ func TestGCPercentFor(t *testing.T) {
 	for _, tt := range tests {
 		if got := gcPercentFor(tt.live); got != tt.want {
 			t.Errorf("collectAt(%d MiB) = %d, want %d", tt.live>>20, got, tt.want)
+		}
+	}
+}
+
+func TestLimitMemory(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for _, tt := range []struct {
+		variable        string
+		available, want int64
+	}{
+		{"", 100 << 30, 85 << 30},
+		{"", math.MaxInt64, math.MaxInt64},
+		{"off", 100 << 30, math.MaxInt64},
+	} {
+		debug.SetMemoryLimit(math.MaxInt64)
+		t.Setenv("GOMEMLIMIT", tt.variable)
+		limitMemory(tt.available)
+		if got := debug.SetMemoryLimit(-1); got != tt.want {
+			t.Errorf("GOMEMLIMIT=%q with %d bytes available: the limit is %d, want %d", tt.variable, tt.available, got, tt.want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package sysmem
 
 import (
 	"math"
@@ -16,11 +16,12 @@ func TestMemoryLimit(t *testing.T) {
 		{"no groups", nil, math.MaxInt64},
 		{"v2", map[string]string{"/proc/self/cgroup": "0::/a/b\n", "/sys/fs/cgroup/a/memory.max": "1000\n", "/sys/fs/cgroup/a/b/memory.max": "max\n"}, 1000},
 		{"v2 in a container", map[string]string{"/proc/self/cgroup": "0::/\n", "/sys/fs/cgroup/memory.max": "2000\n"}, 2000},
+		{"v2 throttled", map[string]string{"/proc/self/cgroup": "0::/a\n", "/sys/fs/cgroup/a/memory.max": "2000\n", "/sys/fs/cgroup/a/memory.high": "1500\n"}, 1500},
 		{"v1", map[string]string{"/proc/self/cgroup": "3:cpu:/x\n2:memory:/x\n0::/\n", "/sys/fs/cgroup/memory/x/memory.limit_in_bytes": "3000\n"}, 3000},
 		{"v1 in a container", map[string]string{"/proc/self/cgroup": "2:memory:/docker/0123\n", "/sys/fs/cgroup/memory/memory.limit_in_bytes": "4000\n"}, 4000},
 	}
 	for _, tt := range tests {
-		if got := cgroupMemoryLimit(func(path string) string { return tt.files[path] }); got != tt.want {
+		if got := cgroupLimit(func(path string) string { return tt.files[path] }); got != tt.want {
 			t.Errorf("%s: %d, want %d", tt.name, got, tt.want)
 		}
 	}
