@@ -17,7 +17,6 @@ type Session struct {
 	// renewed. A nonzero HoldWindow then also shrinks the announced window to that many frames from the next flow on. Frames within
 	// the window announced earlier may be in flight and are still accepted.
 	WindowTarget uint32
-	FirstWindow  uint32 // granted by the first flow, if larger than WindowTarget
 	Hold         bool
 	HoldWindow   uint32
 	Express      bool // the session's frames as a receiver may overtake other frames; see Conn.Urgent
@@ -281,9 +280,7 @@ func (s *Session) sendFlow(l *Link) {
 	nextIn := Serial(s.nextIncomingID.Load())
 	limit := Serial(s.inLimit.Load())
 	want := nextIn + Serial(s.WindowTarget)
-	if !s.flowSent {
-		want = nextIn + Serial(max(s.FirstWindow, s.WindowTarget))
-	} else if limit.Before(nextIn) { // the peer overran the limit: announce one beyond all frames in flight
+	if s.flowSent && limit.Before(nextIn) { // the peer overran the limit: announce one beyond all frames in flight
 		want = nextIn + Serial(min(8*uint64(s.WindowTarget), UnlimitedWindow))
 	}
 	if !s.Hold && (!s.flowSent || limit.Before(want)) {

@@ -160,24 +160,6 @@ func TestUnlimitedWindow(t *testing.T) {
 	}
 }
 
-// TestFirstWindow: the first flow may grant more than later ones do.
-func TestFirstWindow(t *testing.T) {
-	v, s := inSession(t)
-	s.WindowTarget, s.FirstWindow = 2, 4
-	s.FlowDue()
-	v.want(&Flow{IncomingWindow: 4, NextIncomingID: Some[uint32](0), OutgoingWindow: unlimited})
-	in := v.attachSender("in", 1, 0)
-	v.grant(in, 100)
-	for id := range uint32(3) {
-		if s.WindowLow() {
-			t.Errorf("WindowLow is true after delivery %d", id)
-		}
-		v.peerTransfer(presettled(1, id), "")
-	}
-	s.FlowDue()
-	v.want(&Flow{IncomingWindow: 2, NextIncomingID: Some[uint32](3), OutgoingWindow: unlimited})
-}
-
 // TestLongSession: a window that is renewed in time never stops a sender (FC U07 part three).
 func TestLongSession(t *testing.T) {
 	v, s, in := sessionOf(t, 0, 4294967295-30000)

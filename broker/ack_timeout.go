@@ -25,6 +25,7 @@ type ackClock struct {
 	enlisted      int32  // the link's acknowledgements in open transactions
 	enlistments   uint32 // incremented whenever acknowledgements enter or leave a transaction
 	delivered     uint64 // the link's count of deliveries when the consumer's progress was last sampled
+	unread        int64  // the latest value of the flow property qd.unread
 	// overdueMessage is the message that the consumer was processing when it timed out. It is 0 if
 	// the consumer was held up by a transaction or by another link's message.
 	overdueMessage queue.Seq
@@ -44,6 +45,14 @@ type ackPosition struct {
 func (c *ackClock) enlist(n int32) {
 	c.enlisted += n
 	c.enlistments++
+}
+
+// noteUnread restarts the clock if n, the value of the flow property qd.unread, has changed. The consumer's
+// router is then not reading the client.
+func (c *ackClock) noteUnread(n int64) {
+	if n != c.unread {
+		c.unread, c.position = n, ackPosition{}
+	}
 }
 
 func (n *node) ackTimeout() time.Duration {

@@ -50,13 +50,36 @@ func (lc *lockedConn) returnCredit(in *inLink, n uint32) {
 	lc.resizeWindow(in)
 	lc.updateFlight(in, n > 0)
 	window := credit.Window{Size: in.capacity, Extra: in.extraWindow(), Unused: in.amqp.CreditOut(), IsEdge: in.isOnEdgeConn()}
-	switch due := in.credit.Due(window, n); {
+	switch due := in.limitByBytes(in.credit.Due(window, n)); {
 	case due == 0:
 	case in.congested():
 		lc.waitForMemory(in)
 	default:
 		lc.payCredit(in, due)
 	}
+}
+
+// minLargeCredit is the unused credit that a sender may have however large its messages are, so that it
+// need not wait for a round trip after each.
+const minLargeCredit = 4
+
+// limitByBytes returns how much of the due credit a sender may get now (RT E46b). While earlier messages of
+// a client's sender are in flight, its unused credit is renewed only up to windowBytes. The router can then
+// stop the sender without a pause, and the bytes in its socket stay within the CPU caches. The rest of the
+// credit follows as messages arrive (noteArrivals), and all of it when none is in flight.
+func (in *inLink) limitByBytes(due uint32) uint32 {
+	if !in.isLimitedByBytes() {
+		return due
+	}
+	most := max(in.window.MessagesIn(windowBytes), minLargeCredit)
+	return min(due, most-min(most, in.amqp.CreditOut()))
+}
+
+// isLimitedByBytes reports whether a client's sender has messages in flight, and its whole credit would
+// exceed windowBytes. A configured linkCapacity is always granted in full.
+func (in *inLink) isLimitedByBytes() bool {
+	isLarge := in.window.BytesOf(int(in.capacity)) > windowBytes
+	return isLarge && in.conn.opts.Role == RoleNormal && in.hasDefaultWindow() && in.held() > 0
 }
 
 // payCredit grants the sender n credit, and deducts it from the credit that the router owes the
@@ -370,6 +393,9 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		if k.usesQueue() {
 			k.queueEnd.renew = true
 			k.noteFull(f, fh.reader.b)
+			if k.queueEnd.relay && f.Properties != nil {
+				k.reportUnread(queuelink.UnreadOf(f))
+			}
 		}
 		if k.onCredit != nil && l.Credit() > 0 {
 			fh.reader.b.post(event{kind: eventCall, call: k.onCredit})

@@ -295,7 +295,9 @@ func (k *invariantCheck) checkInLink(in *inLink) {
 	k.requireCount(l, "the count of old deliveries", in.oldCount, old)
 	k.requireCount(l, "the count of deliveries with advanced credit", int(in.advancedUnsettled.Load()), advanced)
 	if in.credit.Pending() > 0 && !in.closed {
-		k.require(in.credit.IsWithheld() || in.credit.WaitsForMemory(), l, "credit that is held back must wait for a consumer or for memory")
+		hasEnough := in.isLimitedByBytes() && in.amqp.CreditOut() > 0
+		k.require(in.credit.IsWithheld() || in.credit.WaitsForMemory() || hasEnough, l,
+			"credit that is held back must wait for a consumer, for memory, or for a sender of large messages to use the credit that it has")
 	}
 }
 

@@ -181,7 +181,7 @@ func (in *inLink) hasFullFlight(n, ahead int) bool {
 // noteStreamEnd counts a complete streamed message of size bytes towards its sender's window and
 // flight, as routeBuffered does for other messages.
 func (cr *connReader) noteStreamEnd(in *inLink, size int) {
-	if in.fromRouter || in.isRouted() || !in.window.sentOnward {
+	if in.fromRouter || in.isRouted() {
 		return
 	}
 	lc := cr.lock()

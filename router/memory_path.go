@@ -25,6 +25,8 @@ type path struct {
 	buffer *budget.Account
 	// queue is set instead of out if the bytes are for a queue, and have no broker link yet.
 	queue *queueEnd
+	// isOverrun is set instead of out if the sender's session has overrun its closed window, wherever its bytes go.
+	isOverrun bool
 }
 
 // hasFullPath reports whether one of the paths is full, if other clients add ahead bytes first. No
@@ -38,6 +40,8 @@ func hasFullPath(paths []path, ahead int, now int64) bool {
 func (p *path) isFull(ahead int, now int64) bool {
 	waitsFor := func(s budget.Shortage) bool { return p.in.conn.consumption(now).AllowsPause(s) }
 	switch {
+	case p.isOverrun:
+		return p.in.sess.overrunsWindow()
 	case p.queue != nil:
 		return p.hasFullOutbox(ahead, now) && waitsFor(budget.NoOutcomes)
 	case p.inFlight > 0 && p.in.hasFullFlight(p.inFlight, ahead) && waitsFor(budget.NoOutcomes):
@@ -65,8 +69,13 @@ func (p *path) backlogShortage() budget.Shortage {
 func (c *Conn) consumption(now int64) budget.Consumption {
 	lc := c.lock()
 	defer lc.unlock()
+	return lc.consumptionAt(now)
+}
+
+// consumptionAt describes the peer as a consumer.
+func (lc *lockedConn) consumptionAt(now int64) budget.Consumption {
 	isReceiving := lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
-	return budget.Consumption{IsReceiving: isReceiving, HasLargeBacklog: lc.queuedBytes > c.r.budget.Share()}
+	return budget.Consumption{IsReceiving: isReceiving, HasLargeBacklog: lc.queuedBytes > lc.r.budget.Share()}
 }
 
 // hasFullOutbox is isFull for messages that their sender's outbox is to keep. Messages that are
@@ -75,7 +84,8 @@ func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	lc, qe := p.in.conn.lock(), p.queue
 	defer lc.unlock()
 	isBehind := qe.kept.IsHolding() || !lc.account.IsLight(p.bytes)
-	return qe.kept.Len() > 0 && isBehind && qe.isMoving(now) && lc.account.PausesOutbox(ahead, p.bytes)
+	earlier := qe.kept.Len() - int(oneIf(qe.kept.Arriving() != nil)) // the bytes may continue a message, which cannot leave without them
+	return earlier > 0 && isBehind && qe.isMoving(now) && lc.account.PausesOutbox(ahead, p.bytes)
 }
 
 // isMoving reports whether a sender's queue has recently been sent a message by this router or accepted

@@ -248,12 +248,12 @@ func (lc *lockedConn) abandonCopy(dc *deliveryCopy, creditTo creditHold, settled
 // enqueue appends a delivery to the link's queue and charges the connection for its memory.
 //
 // A queued presettled delivery holds its sender's credit, so a consumer that is merely behind
-// applies backpressure. Once the link has stalled, the credit is returned, and older deliveries are
+// applies backpressure. Once the link sheds, the credit is returned, and older deliveries are
 // dropped whenever the queue is overloaded (RT F93).
 //
 // Some presettled deliveries hold no credit: further copies of a multicast, this router's own
 // messages, and the messages that another router does not track (presettled.go). Until the link
-// stalls, only these deliveries count towards overload and can be dropped.
+// sheds, only these deliveries count towards overload and can be dropped.
 func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 	if lc.canSkipCopy(out) && it.skippable() {
 		lc.skipCopy(out, &it, b)
@@ -264,19 +264,19 @@ func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 		case it.creditTo.isSet() && !it.creditTo.slowsSender():
 			it.creditTo = creditHold{}
 			it.relayed = true
-		case out.isStalled():
+		case out.stall.sheds:
 			b.releaseHold(it.creditTo)
 			it.creditTo = creditHold{}
 		}
 		isRouterTraffic := it.relayed || it.own || lc.opts.Role.OfRouters()
-		if isRouterTraffic && !out.isStalled() {
+		if isRouterTraffic && !out.stall.sheds {
 			limit = max(limit, overloadFromRouters)
 		}
 		if it.creditTo.isSet() {
 			if !out.stall.watched {
 				lc.watchForStall(out, b.now+stallAfter)
 			}
-		} else if lc.isOverloaded(out, limit) && (out.isStalled() || lc.isOverloadedWithoutCredit(out, limit)) {
+		} else if lc.isOverloaded(out, limit) && (out.stall.sheds || lc.isOverloadedWithoutCredit(out, limit)) {
 			lc.dropOverload(out, b)
 		}
 	}

@@ -16,6 +16,11 @@ func (p *peer) stall() {
 	p.later(stallAfter)
 }
 
+// stop advances the time until a link without credit counts as stopped.
+func (p *peer) stop() {
+	p.later(abandonAfter)
+}
+
 // later makes the router check the peer's links as if the given number of nanoseconds had passed.
 func (p *peer) later(nanoseconds int64) {
 	p.c.checkSlowConsumers(p.g.r.now() + nanoseconds + 1)
@@ -23,7 +28,7 @@ func (p *peer) later(nanoseconds int64) {
 }
 
 // TestSettledOverload: settled deliveries for a consumer that is only behind hold their sender's credit. Once the consumer has had
-// no credit for a while, the sender's credit is returned. When the queue then reaches the link capacity, all settled deliveries
+// no credit for four seconds, the sender's credit is returned. When the queue then reaches the link capacity, all settled deliveries
 // except the first are dropped for the new one (RT F93). Unsettled deliveries are never dropped (RT F94).
 func TestSettledOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -39,6 +44,8 @@ func TestSettledOverload(t *testing.T) {
 		g.run()
 		s.wantCredit(t, 11, false)
 		b.stall()
+		s.wantCredit(t, 11, false)
+		b.stop()
 		s.wantCredit(t, 19, false)
 		if i := r.info(); i.Undelivered != 9 || i.DroppedPresettled != 0 {
 			t.Fatalf("after the stall: %+v", i)
@@ -99,8 +106,8 @@ func TestUnsettledOverload(t *testing.T) {
 	wantDispositions(t, all, "accepted settled")
 }
 
-// TestOverloadAtTheStall: the backlog beyond the link capacity is dropped when the link stalls. A full socket alone does not stall a
-// link.
+// TestOverloadAtTheStall: the backlog beyond the link capacity is dropped when the link has stopped, and not when it
+// stalls. A full socket alone does not stall a link.
 func TestOverloadAtTheStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
@@ -115,10 +122,11 @@ func TestOverloadAtTheStall(t *testing.T) {
 			senders = append(senders, s)
 		}
 		g.run()
+		b.stall()
 		if n := r.info().Undelivered; n != 24 {
 			t.Fatalf("%d in the queue", n)
 		}
-		b.stall()
+		b.stop()
 		if i := r.info(); i.Undelivered > 10 || i.Undelivered == 0 || i.Undelivered+i.DroppedPresettled != 24 {
 			t.Errorf("%+v", i)
 		}
@@ -237,7 +245,7 @@ func TestOwnMessagesBeyondTheCapacity(t *testing.T) {
 	})
 }
 
-// A stalled link keeps no more of the router's own messages than its capacity (RT F93).
+// A link that has stopped keeps no more of the router's own messages than its capacity (RT F93).
 func TestOwnMessagesOnAStalledLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
@@ -245,7 +253,7 @@ func TestOwnMessagesOnAStalledLink(t *testing.T) {
 		r := b.receiver("q", 0)
 		g.peer(nil).sender("q").sendSettled("client")
 		g.run()
-		b.stall()
+		b.stop()
 		for range 100 {
 			g.r.Send("q", plain("own"))
 		}

@@ -139,10 +139,14 @@ func (cr *connReader) awaitSpace(w *userWindow) {
 }
 
 // pause calls the blocking function wait. It first yields the reader's slot at the read gate, and
-// the time spent does not count towards the peer's idle timeout.
+// the time spent counts neither towards the peer's idle timeout nor towards its consumers' ackTimeout.
 func (cr *connReader) pause(wait func()) {
 	cr.shard.gate.yield(&cr.slot)
 	cr.paused.Store(true)
+	if cr.servesClients() {
+		cr.lock().scheduleSlowCheck(cr.r.now() + slowPollInterval)
+		cr.unlock()
+	}
 	wait()
 	cr.b.setTime(cr.r.now())
 	cr.lastRead.Store(cr.b.now)

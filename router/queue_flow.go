@@ -47,6 +47,7 @@ type queueEnd struct {
 	overdue *deliveryCopy    // the consumer's oldest unsettled delivery when it timed out, or nil
 
 	reportedAt int64 // when brokers were last notified of the consumer's progress; see reportProgress
+	unread     int64 // the latest value of the flow property qd.unread; see reportUnread
 	// heldAtRelease is 1 plus the id of the newest delivery that was unsettled at the consumer's
 	// previous release. mayReturnBatch recognizes the last release of a batch by it.
 	heldAtRelease uint64

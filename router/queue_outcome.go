@@ -84,6 +84,58 @@ func (b *batch) reportInTransit(out *outLink) (next int64) {
 	return qe.reportedAt + progressInterval
 }
 
+// reportPause notifies the brokers of a client's consumers that their deliveries are not due, if the router
+// has just paused the client: the outcomes may be waiting in its socket. It returns the time at which to
+// repeat the report, or 0.
+func (lc *lockedConn) reportPause(b *batch) (next int64) {
+	heardAt := lc.heardSince(0)
+	if heardAt == 0 || b.now-heardAt >= progressInterval || !lc.servesClients() {
+		return 0
+	}
+	lc.eng.Sessions(func(s *amqp.Session) {
+		if sess, ok := s.Owner.(*session); ok && sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval {
+			b.reportAllWaiting(sess, nil)
+			sess.reportUnreadCommit(b.now)
+		}
+	})
+	return b.now + slowPollInterval
+}
+
+// reportUnreadCommit notifies the brokers of a transacted session's consumers that its commit may be waiting
+// in the client's socket. The session's connection must be locked.
+func (s *session) reportUnreadCommit(now int64) {
+	if !s.transacted {
+		return
+	}
+	s.s.Links(func(l *amqp.Link) {
+		if out, ok := l.Owner.(*outLink); ok && out.usesQueue() {
+			out.reportUnread(now)
+		}
+	})
+}
+
+// reportUnread sends the flow property qd.unread with the value n to the embedded brokers of a consumer, if
+// that value is new. out is the link to the client, or at a relay to the client's router. Its connection must
+// be locked.
+func (out *outLink) reportUnread(n int64) {
+	qe := out.queueEnd
+	if !qe.consumer || n == 0 || n == qe.unread {
+		return
+	}
+	qe.unread = n
+	for _, bl := range qe.links {
+		if bl.canResume.Load() {
+			out.conn.r.postCall(func(co *core) {
+				co.withConnLocked(bl.in.conn, func(lc *lockedConn, _ *batch) {
+					if !lc.dead && !bl.in.closed {
+						queuelink.SetUnread(bl.in.amqp, n)
+					}
+				})
+			})
+		}
+	}
+}
+
 // reportAllWaiting notifies the brokers of all consumers in a session that their next deliveries
 // wait behind done, which the client has just processed. done may be nil.
 func (b *batch) reportAllWaiting(sess *session, done *deliveryCopy) {

@@ -15,7 +15,8 @@ import (
 //
 // Deliveries that have been sent stay with the consumer. Of the queued ones:
 //
-//   - presettled deliveries return their publisher's credit, and are dropped on overload;
+//   - presettled deliveries return their publisher's credit, and are dropped on overload, once the
+//     link sheds;
 //   - unsettled copies of a multicast are settled for their publisher once the link is unwritable;
 //   - streamed messages no longer close their publisher's session window, and a copy that grows too
 //     large is aborted;
@@ -55,6 +56,7 @@ type stallTracker struct {
 
 	// Guarded by the connection's mutex.
 	othersFlowing bool  // another consumer of the address was receiving at the last scan
+	sheds         bool  // the stalled link's presettled deliveries hold no credit, and are dropped on overload
 	watched       bool  // the link is in the connection's list of links to check
 	blockedAt     int64 // when the session window or the socket began to block the queue; 0 = neither does
 	nextQueueScan int64 // the queue is not scanned again before this time
@@ -74,6 +76,7 @@ func (out *outLink) isStalled() bool { return out.slowState() != slowconsumer.Fl
 // stalled.
 func (s *stallTracker) resume(canSend bool) {
 	s.blockedAt = 0
+	s.sheds = s.sheds && !canSend
 	if state := slowconsumer.State(s.state.Load()); state != slowconsumer.Flowing {
 		s.state.Store(uint32(state.Resume(canSend)))
 	}
@@ -93,12 +96,12 @@ const (
 	overloadFromRouters = 128_000 // eight times routerCapacity
 )
 
-// overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is
-// still flowing gets more, because it will catch up with a burst. So does the only consumer of an
+// overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that does
+// not shed gets more, because it will catch up with a burst. So does the only consumer of an
 // address during a short pause, unless memory is tight.
 func (lc *lockedConn) overloadByteLimit(out *outLink) int {
 	pauses := out.slowState() == slowconsumer.Unwritable && !out.stall.othersFlowing && !lc.r.budget.Tight()
-	if out.isStalled() && !pauses {
+	if out.stall.sheds && !pauses {
 		return overloadBytes
 	}
 	return max(overloadBytes, int(lc.r.budget.Limit.Load()/12))
@@ -107,7 +110,7 @@ func (lc *lockedConn) overloadByteLimit(out *outLink) int {
 // observe returns the facts from which package slowconsumer decides a link's state. The link's
 // queue must not be empty.
 func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
-	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.isInterRouter()}
+	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.isInterRouter(), IsUnicast: out.addr.hasOneConsumerPerMessage()}
 	out = out.linkAhead()
 	if !out.queue.at(0).started && !out.rateLimited.Load() && out.noCreditSince != 0 {
 		o.NoCreditSince = lc.heardSince(out.noCreditSince) + lc.networkPatience()
@@ -184,6 +187,7 @@ func (c *Conn) checkSlowConsumers(now int64) {
 		}
 	}
 	kept, next := lc.slow.stalls[:0], earlierDeadline(lc.checkSuspects(now, b), lc.checkTracked(now, b))
+	next = earlierDeadline(next, lc.reportPause(b))
 	for _, out := range lc.slow.stalls {
 		at := lc.checkStall(out, now, b)
 		out.stall.watched = at != 0
@@ -214,8 +218,12 @@ func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64)
 	if decision.ScanQueue && !observed.ToRouter {
 		out.stall.othersFlowing = out.addr != nil && out.addr.fwd.Load().hasFlowingConsumer()
 	}
-	if before == slowconsumer.Flowing && decision.State != before {
-		lc.enterStalled(out, b)
+	if shedsAt := observed.ShedsAt(); out.isStalled() && !out.stall.sheds && shedsAt != 0 {
+		if now >= shedsAt {
+			lc.beginShedding(out, b)
+		} else {
+			decision.NextStep = earlierDeadline(decision.NextStep, shedsAt)
+		}
 	}
 	if !decision.ScanQueue {
 		return decision.NextStep
@@ -236,10 +244,10 @@ func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64)
 	return roundUpToPoll(out.stall.nextQueueScan)
 }
 
-// enterStalled returns the credit of the queued presettled deliveries of a link that has just
-// stalled, and drops those that exceed the limits.
-func (lc *lockedConn) enterStalled(out *outLink, b *batch) {
-	out.stall.undroppable = 0
+// beginShedding returns the credit of the queued presettled deliveries of a stalled link, and drops
+// those that exceed the limits.
+func (lc *lockedConn) beginShedding(out *outLink, b *batch) {
+	out.stall.sheds, out.stall.undroppable = true, 0
 	for it := range out.queue.all() {
 		if it.settled {
 			b.releaseHold(it.creditTo)
@@ -300,7 +308,7 @@ func (lc *lockedConn) canQueueMore(out *outLink) bool {
 // exemptsStream reports whether the queued part of a streamed message no longer counts against its
 // publisher's session window.
 func (lc *lockedConn) exemptsStream(out *outLink, s *stream) bool {
-	isDropping := out.slowState() >= slowconsumer.Unwritable && s.settled && !lc.awaitsTurn(out, lc.r.now())
+	isDropping := out.slowState() >= slowconsumer.Unwritable && out.stall.sheds && s.settled && !lc.awaitsTurn(out, lc.r.now())
 	return isDropping || (s.multicast && lc.canSkipCopy(out))
 }
 
@@ -316,7 +324,7 @@ func (lc *lockedConn) unblockPublishers(out *outLink, b *batch) {
 			s.endBackpressure(b)
 		}
 	}
-	if lc.isOverloaded(out, int(out.capacity)+1) {
+	if out.stall.sheds && lc.isOverloaded(out, int(out.capacity)+1) {
 		lc.dropOverload(out, b)
 	}
 }

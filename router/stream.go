@@ -30,6 +30,9 @@ type stream struct {
 	// is so unless a router that does not keep the order has forwarded the message (RT F60a).
 	isOrdered bool
 
+	// wasPresettled is set if the sender awaits no outcome, even if the router forwards the message unsettled.
+	wasPresettled bool
+
 	marked  bool // the message has the annotation x-opt-qd.stream
 	hold    streamHold
 	watched bool // a timer checks whether the rest of the message has stalled; see watchHeld

@@ -56,9 +56,6 @@ type Traits struct {
 	// TransactsBySession says that the links of a session with a coordinator work only in its
 	// transactions, and no other link does.
 	TransactsBySession bool
-	// ClosesWithoutFlush says that the close of a connection silently discards the messages that
-	// wait for the session window, although their sends have returned.
-	ClosesWithoutFlush bool
 }
 
 // LeavesWithoutClose reports whether the client should be disconnected without a close frame. Qpid
@@ -69,7 +66,7 @@ var (
 	qpidJMS = Traits{
 		ReportsUndelivered: true, TakesEarlyOutcome: true,
 		WaitsForCredit: true, FailsByDetach: true, RecoversOnlyInCommit: true, HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true,
-		TransactsBySession: true, ClosesWithoutFlush: true,
+		TransactsBySession: true,
 	}
 	protonC    = Traits{ReportsUndelivered: true, TakesEarlyOutcome: true, SurvivesAbort: true, AnswersBarrier: true, StallsAtClose: true}
 	rhea       = Traits{ReportsUndelivered: true, ReportsClose: true}

@@ -42,7 +42,7 @@ func TestTraitsOfEachLibraryWithChangedOptions(t *testing.T) {
 	}{
 		"Qpid JMS": {library: library{amqp.Open{ChannelMax: protonOpen.ChannelMax, Properties: named("QpidJMS")}, qpid}, want: Traits{
 			ReportsUndelivered: true, TakesEarlyOutcome: true, WaitsForCredit: true, FailsByDetach: true, RecoversOnlyInCommit: true,
-			HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true, TransactsBySession: true, ClosesWithoutFlush: true}},
+			HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true, TransactsBySession: true}},
 		"Proton C": {library{protonOpen, qpid},
 			Traits{ReportsUndelivered: true, TakesEarlyOutcome: true, SurvivesAbort: true, AnswersBarrier: true, StallsAtClose: true},
 			map[string]Traits{otherChannelMax: {StallsAtClose: true}}},

@@ -10,6 +10,20 @@ import (
 // ackTimeout (QUEUE 3.12).
 const AckTimeout amqp.Symbol = "qd:ack-timeout"
 
+const propertyUnread amqp.Symbol = "qd.unread"
+
+// SetUnread gives the flows of a consumer's link the property qd.unread, whose every change restarts the
+// broker's ackTimeout. It means that the consumer's router is not reading the client. Unlike
+// [StateWaiting], it needs no unsettled delivery, so it serves a consumer that has only its commit left to
+// send. n must differ each time, and must not be 0.
+func SetUnread(l *amqp.Link, n int64) { SetProperty(l, propertyUnread, n) }
+
+// UnreadOf returns the value of a flow's property qd.unread, or 0.
+func UnreadOf(f *amqp.Flow) int64 {
+	n, _ := Lookup(f.Properties, propertyUnread).Int()
+	return n
+}
+
 // StateWaiting returns the state received, with which a router restarts a broker's ackTimeout. It
 // means that the delivery waits in its consumer's prefetch buffer behind deliveries from another
 // shard, and that the consumer has just processed one of them. n must differ each time, because

@@ -5,7 +5,10 @@
 // All times are nanoseconds on the router's clock.
 package slowconsumer
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A State says how long the head of a link's queue has been unable to leave. Each state implies the
 // previous one.
@@ -20,8 +23,8 @@ type State uint32
 const (
 	// Flowing is the normal state.
 	Flowing State = iota
-	// Stalled links are avoided by balanced and closest distribution. Their presettled deliveries
-	// no longer hold the publishers' credit, and are dropped on overload.
+	// Stalled links are avoided by balanced and closest distribution. [Observation.ShedsAt] says
+	// when they lose presettled deliveries.
 	Stalled
 	// Unwritable links no longer delay a multicast that other consumers receive, as long as their
 	// copies fit into memory.
@@ -57,6 +60,19 @@ type Observation struct {
 	BlockedSince  int64 // when the session window or the socket last accepted data; 0 = neither blocks the link
 	NextScan      int64 // the queue must not be scanned before this time, which bounds the CPU spent on one link
 	ToRouter      bool  // the peer is a router, which may have other consumers behind it
+	IsUnicast     bool  // the link's address is balanced or closest, so no other consumer has a copy of its messages
+}
+
+// ShedsAt returns the time from which a stalled link sheds: its presettled deliveries no longer hold
+// their publishers' credit, and are dropped on overload. A multicast must not wait for one consumer,
+// so its link sheds at once. The only copy of a message waits until its link has stopped. The
+// result is 0 if nothing blocks the link.
+func (o Observation) ShedsAt() int64 {
+	since := cmp.Or(o.NoCreditSince, o.BlockedSince)
+	if since != 0 && o.IsUnicast {
+		return since + AbandonAfter
+	}
+	return since
 }
 
 // A Decision is a link's new slow-consumer state, and what the router is to do next.

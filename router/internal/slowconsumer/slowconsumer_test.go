@@ -32,6 +32,22 @@ func TestStep(t *testing.T) {
 	}
 }
 
+func TestShedsAt(t *testing.T) {
+	const t0 = int64(1000)
+	for o, want := range map[Observation]int64{
+		{}:                                   0,
+		{IsUnicast: true}:                    0,
+		{NoCreditSince: t0}:                  t0,
+		{BlockedSince: t0}:                   t0,
+		{NoCreditSince: t0, IsUnicast: true}: t0 + AbandonAfter,
+		{BlockedSince: t0, IsUnicast: true}:  t0 + AbandonAfter,
+	} {
+		if got := o.ShedsAt(); got != want {
+			t.Errorf("%+v: got %d, want %d", o, got, want)
+		}
+	}
+}
+
 func TestResume(t *testing.T) {
 	for from, want := range map[State]State{Flowing: Flowing, Stalled: Stalled, Unwritable: Stalled, Abandoned: Stalled} {
 		if with, without := from.Resume(true), from.Resume(false); with != Flowing || without != want {

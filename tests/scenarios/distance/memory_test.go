@@ -201,7 +201,7 @@ func TestDistantConsumerSlowsASenderOfLargePresettledMessages(t *testing.T) {
 	})
 }
 
-// The burst exceeds both the memory and the first session window.
+// The burst exceeds the memory.
 func TestPausedQpidJMSClientMayWriteAllItsMessages(t *testing.T) {
 	t.Parallel()
 	Simulate(t, 100*time.Microsecond, func(t *Simulation) {

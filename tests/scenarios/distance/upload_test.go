@@ -292,7 +292,7 @@ func TestUploadsInOneSessionDoNotStarveTheFirst(t *testing.T) {
 		allFit bool
 	}{
 		"one router":                {func(n *chain) *Router { return n.centre }, 2_500_000, true},
-		"two routers":               {atSite, 5_500_000, true},
+		"two routers":               {atSite, 5_000_000, true},
 		"one router, out of space":  {func(n *chain) *Router { return n.centre }, 8_000_000, false},
 		"two routers, out of space": {atSite, 16_000_000, false},
 	} {
