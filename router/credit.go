@@ -377,61 +377,69 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 			l.Fail(queuelink.ErrAcquisition)
 			return
 		}
-		k.noteRateLimit(f)
-		if l.Credit() > 0 {
-			k.noCreditSince = 0
-			k.blocked = false
-		} else if k.noCreditSince == 0 {
-			k.noCreditSince = fh.reader.b.now
-		}
-		k.drainAnswered = false
-		k.noteResponse(f, fh.reader.b.now)
-		if k.isRouted() {
-			fh.locked.passAcquisition(k, f, fh.reader.b)
-			fh.locked.passCredit(k, fh.reader.b)
-		}
-		if k.usesQueue() {
-			k.queueEnd.renew = true
-			k.noteFull(f, fh.reader.b)
-			if k.queueEnd.relay && f.Properties != nil {
-				k.reportUnread(queuelink.UnreadOf(f))
-			}
-		}
-		if k.onCredit != nil && l.Credit() > 0 {
-			fh.reader.b.post(event{kind: eventCall, call: k.onCredit})
-		}
-		if k.up {
-			fh.locked.ensureOutputBuffer()
-			fh.locked.sendQueued(k, fh.reader.b)
-			fh.reader.b.scheduleFlush(fh.Conn)
-		}
-		k.reportBacklog()
+		fh.locked.handleReceiverFlow(k, f, fh.reader.b)
 	case *inLink:
 		k.noteMulticastReport(f, fh.reader.b)
-		if k.usesQueue() {
-			k.noteFull(f, fh.reader.b)
-			k.relayProperties(f, fh.reader.b)
-		}
-		if bl := k.brokerLink; bl != nil {
-			bl.reviewRevocation(&fh.locked, f, fh.reader.b)
-		}
-		if drained > 0 {
-			k.skipped.Add(drained)
-			if k.usesQueue() || k.isRouted() {
-				fh.locked.passDrained(k, drained, fh.reader.b)
-				if k.usesQueue() {
-					fh.reader.b.scheduleFlush(fh.Conn)
-				}
-			} else if k.credit.IsWithheld() {
-				k.credit.Add(drained)
-				k.noteZeroCredit(k.amqp.CreditOut(), fh.reader.b.now)
-			} else {
-				fh.locked.returnCredit(k, drained)
-			}
-		}
+		fh.locked.handleSenderFlow(k, f, drained, fh.reader.b)
 	}
 	if f.Echo {
 		fh.reader.b.scheduleFlush(fh.Conn)
+	}
+}
+
+// handleReceiverFlow records a receiver's credit, and sends the deliveries that it allows.
+func (lc *lockedConn) handleReceiverFlow(out *outLink, f *amqp.Flow, b *batch) {
+	out.noteRateLimit(f)
+	if out.amqp.Credit() > 0 {
+		out.noCreditSince = 0
+		out.blocked = false
+	} else if out.noCreditSince == 0 {
+		out.noCreditSince = b.now
+	}
+	out.drainAnswered = false
+	out.noteResponse(f, b.now)
+	if out.isRouted() {
+		lc.passAcquisition(out, f, b)
+		lc.passCredit(out, b)
+	}
+	if out.usesQueue() {
+		out.noteQueueFlow(f, b)
+	}
+	if out.onCredit != nil && out.amqp.Credit() > 0 {
+		b.post(event{kind: eventCall, call: out.onCredit})
+	}
+	if out.up {
+		lc.ensureOutputBuffer()
+		lc.sendQueued(out, b)
+		b.scheduleFlush(lc.Conn)
+	}
+	out.reportBacklog()
+}
+
+// handleSenderFlow handles a sender's flow, in which it has given up drained credit.
+func (lc *lockedConn) handleSenderFlow(in *inLink, f *amqp.Flow, drained uint32, b *batch) {
+	if in.usesQueue() {
+		in.noteFull(f, b)
+		in.relayProperties(f, b)
+	}
+	if bl := in.brokerLink; bl != nil {
+		bl.reviewRevocation(lc, f, b)
+	}
+	if drained == 0 {
+		return
+	}
+	in.skipped.Add(drained)
+	switch {
+	case in.usesQueue() || in.isRouted():
+		lc.passDrained(in, drained, b)
+		if in.usesQueue() {
+			b.scheduleFlush(lc.Conn)
+		}
+	case in.credit.IsWithheld():
+		in.credit.Add(drained)
+		in.noteZeroCredit(in.amqp.CreditOut(), b.now)
+	default:
+		lc.returnCredit(in, drained)
 	}
 }
 

@@ -20,21 +20,12 @@ type leg struct {
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles
 // or drops it.
 func (cr *connReader) routeMessage(m *message) {
-	if m.held && len(cr.taps) > 0 {
-		cr.tapMessage(m, nil)
-	}
-	if m.held || (m.in.isRouted() && m.in.pair.toCoordinator && cr.holdCommand(m)) {
+	if (m.held || m.in.isRouted()) && cr.holdsBack(m) {
 		return
 	}
 	legs := cr.planLegs(m, cr.b.legs[:0])
-	if len(cr.taps) > 0 {
-		cr.tapMessage(m, legs)
-	}
-	if m.state != nil {
-		cr.trackExternalWork(m, legs)
-	}
-	if m.span != nil {
-		m.span.recordLegs(m, legs)
+	if cr.isObserved(m) {
+		cr.reportLegs(m, legs)
 	}
 	if len(legs) == 0 {
 		cr.countFailure(m)
@@ -44,6 +35,36 @@ func (cr *connReader) routeMessage(m *message) {
 	cr.sendCopies(m, legs, nil)
 	if len(legs) > len(cr.b.legs) {
 		cr.b.legs = legs // keep the grown slice; routeBuffered clears it
+	}
+}
+
+// holdsBack reports whether a complete message is not to be routed now, because it waits in its sender's
+// outbox or is a routed transaction's command that must wait. Taps see the former here.
+func (cr *connReader) holdsBack(m *message) bool {
+	if !m.held {
+		return m.in.pair.toCoordinator && cr.holdCommand(m)
+	}
+	if len(cr.taps) > 0 {
+		cr.tapMessage(m, nil)
+	}
+	return true
+}
+
+// isObserved reports whether a tap, a transaction or a trace may need to know the message's destinations.
+func (cr *connReader) isObserved(m *message) bool {
+	return len(cr.taps) > 0 || m.state != nil || m.span != nil
+}
+
+// reportLegs passes a message's destinations to the taps, its external transaction and its trace.
+func (cr *connReader) reportLegs(m *message, legs []leg) {
+	if len(cr.taps) > 0 {
+		cr.tapMessage(m, legs)
+	}
+	if m.state != nil {
+		cr.trackExternalWork(m, legs)
+	}
+	if m.span != nil {
+		m.span.recordLegs(m, legs)
 	}
 }
 

@@ -15,17 +15,10 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 		o.out.countIngressRouter(int(o.ingressRouter))
 	}
 	if o.via != nil {
-		o.via.arrived++
-		o.via.share.Empty = false
-		o.via.askForWindow()
-	} else if o.out.lateRefusal != nil {
-		lc.refuseLate(o.out, b)
+		o.via.noteArrival()
 	}
-	if o.state != nil && o.out.closed {
-		lc.noteLateWork(o.out, o.state)
-	}
-	if p := o.out.pair; p != nil && p.toCoordinator { // a commit must not overtake the pending acknowledgements of other sessions
-		lc.eng.Prepare()
+	if o.state != nil || o.out.lateRefusal != nil || o.out.pair != nil {
+		lc.prepareTransactional(o, b)
 	}
 	switch out := o.out; {
 	case o.via != nil && o.via.feedsClient && lc.intercept(o, b):
@@ -44,6 +37,20 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 	if o.span != nil { // no queued delivery has taken over the span
 		o.span.unref()
+	}
+}
+
+// prepareTransactional does what transactions need before a copy is sent: it refuses or records work that
+// comes too late, and keeps a commit behind the pending acknowledgements of other sessions.
+func (lc *lockedConn) prepareTransactional(o *outTransfer, b *batch) {
+	if o.via == nil && o.out.lateRefusal != nil {
+		lc.refuseLate(o.out, b)
+	}
+	if o.state != nil && o.out.closed {
+		lc.noteLateWork(o.out, o.state)
+	}
+	if p := o.out.pair; p != nil && p.toCoordinator {
+		lc.eng.Prepare()
 	}
 }
 

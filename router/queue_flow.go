@@ -142,6 +142,13 @@ func (bl *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
 	}
 }
 
+// noteArrival counts a delivery that has reached the outgoing link. That link's connection must be locked.
+func (bl *brokerLink) noteArrival() {
+	bl.arrived++
+	bl.share.Empty = false
+	bl.askForWindow()
+}
+
 // availableCredit returns the offered credit that the incoming link has not used yet.
 func (x *brokerFlow) availableCredit() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.routed), 0))
@@ -157,6 +164,15 @@ func (lc *lockedConn) refreshQueueEnd(l *link, b *batch) {
 	default:
 		l.queueEnd.renew = true
 		lc.sendQueued(l.out, b)
+	}
+}
+
+// noteQueueFlow handles the parts of a receiver's flow that concern the link's queue.
+func (out *outLink) noteQueueFlow(f *amqp.Flow, b *batch) {
+	out.queueEnd.renew = true
+	out.noteFull(f, b)
+	if out.queueEnd.relay && f.Properties != nil {
+		out.reportUnread(queuelink.UnreadOf(f))
 	}
 }
 
