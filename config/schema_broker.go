@@ -23,7 +23,7 @@ var brokerTypes = []EntityType{
 			{Name: "defaultFlowResumeThreshold", Type: Integer, Default: int64(70), Create: true, Update: true,
 				Description: "default threshold below which a queue resumes its senders, as a percentage of the queue's limit"},
 			{Name: "maxMemory", Type: Integer, Create: true, Update: true, Amount: true,
-				Description: "memory limit, in bytes, for open transactions, partly received messages, links, and all queues with their in-memory messages. Near it, queues with a backlog pause their senders. If 0 or not set, a quarter of the memory of the machine or container, capped at the larger of 128M and a configured messageMemory"},
+				Description: "memory limit, in bytes, for open transactions, partly received messages, links, and all queues with their in-memory messages. Near it, queues with a backlog pause their senders. If 0 or not set, a quarter of the memory of the machine or container, or less if the brokers would not fit together, and capped at the larger of 128M and a configured messageMemory"},
 			{Name: "maxMemoryPerUser", Type: Integer, Create: true, Update: true, Amount: true,
 				Description: "share of maxMemory that one user may use, in bytes. If 0 or not set, half of maxMemory"},
 			{Name: "maxQueues", Type: Integer, Default: int64(100_000), Create: true, Update: true,

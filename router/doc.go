@@ -93,8 +93,8 @@
 // # Flow control and memory
 //
 // Link credit is returned at settlement, and none is granted without a consumer. A client's session
-// window is a few megabytes, which keeps the data in flight in the CPU caches, until the session
-// carries a large message. A presettled message holds its credit until its last router sends it
+// window is unlimited, unless memory is short and a pause cannot replace it (stream_window.go,
+// memory_cover.go). A presettled message holds its credit until its last router sends it
 // (presettled.go). Sockets are normally read without a pause, because settlements and credit arrive
 // on them too. A peer is read more slowly only if it floods a shared connection with attaches
 // (pace.go) or other frames that need no credit (congestion.go), or if its credit allows more than

@@ -13,7 +13,7 @@ func (a *Account) Admits(n int, drains bool) bool {
 	switch {
 	case !drains:
 		return a.Fits(n)
-	case b.Used.Load()+int64(n) <= b.Limit.Load()/8*7-b.Share():
+	case b.Used.Load()+int64(n) <= b.at(levelRefuse)-b.Share():
 		return true
 	}
 	return a.FitsPart(a.Used.Load()-b.Share(), n)
@@ -28,17 +28,17 @@ func (a *Account) Admits(n int, drains bool) bool {
 func (a *Account) Pauses(isHeavy bool, n int) bool {
 	b := a.Budget
 	all, reserve := b.Used.Load()+int64(n), b.Share()
-	level := b.Limit.Load() / 16 * 13
+	most := b.at(levelPauseLight)
 	if isHeavy {
-		level, reserve = b.Limit.Load()/4*3, 2*reserve
+		most, reserve = b.at(levelReserve), 2*reserve
 	}
-	return all > level && !a.FitsPart(a.Used.Load()-reserve, n+int(reserve))
+	return all > most && !a.FitsPart(a.Used.Load()-reserve, n+int(reserve))
 }
 
 // NearsPause reports whether the memory in use, or the bytes in flight, exceed 5/8 of the limit. No client is paused
 // below 11/16, and one read cannot cover the distance between those levels.
 func (b *Budget) NearsPause() bool {
-	return max(b.Used.Load(), b.flights.bytes.Load()) > b.Limit.Load()/8*5
+	return max(b.Used.Load(), b.flights.bytes.Load()) > b.at(levelNearPause)
 }
 
 // PausesOutbox reports whether a client must not be read before n more bytes are kept for a queue that
@@ -47,11 +47,11 @@ func (b *Budget) NearsPause() bool {
 // client within its share has a higher one.
 func (a *Account) PausesOutbox(ahead, n int) bool {
 	b := a.Budget
-	level := b.Limit.Load() / 16 * 11
+	most := b.at(levelFull)
 	if a.Used.Load()+int64(n) <= b.Share() {
-		level = b.Limit.Load() / 4 * 3
+		most = b.at(levelReserve)
 	}
-	return b.Used.Load()+int64(ahead+n) > level
+	return b.Used.Load()+int64(ahead+n) > most
 }
 
 // IsLight reports whether the account holds at most 1/512 of the memory after n more bytes.
@@ -64,5 +64,5 @@ func (b *Budget) lightLimit() int64 { return b.Share() / 16 }
 // of the budget free. A light client needs only a quarter, so that another's slow queue leaves it its copies.
 func (a *Account) MayKeepCopy(n int) bool {
 	b := a.Budget
-	return b.HalfFree(n) || (a.IsLight(n) && b.Used.Load()+int64(n) <= b.Limit.Load()/4*3)
+	return b.HalfFree(n) || (a.IsLight(n) && b.Used.Load()+int64(n) <= b.at(levelReserve))
 }

@@ -32,16 +32,16 @@ type Account struct {
 
 // Tight reports whether memory is scarce enough that connections holding more than [Budget.Share]
 // bytes should be slowed down.
-func (b *Budget) Tight() bool { return b.Used.Load() > b.Limit.Load()/4 }
+func (b *Budget) Tight() bool { return b.Used.Load() > b.at(levelTight) }
 
 // HalfFree reports whether half of the budget would be free after n more bytes.
-func (b *Budget) HalfFree(n int) bool { return b.Used.Load()+int64(n) <= b.Limit.Load()/2 }
+func (b *Budget) HalfFree(n int) bool { return b.Used.Load()+int64(n) <= b.at(levelHalf) }
 
 // Share returns how many bytes an account may hold without being slowed down.
 func (b *Budget) Share() int64 { return b.Limit.Load() / 32 }
 
 // Full reports whether little remains except the reserve for accounts within their share.
-func (b *Budget) Full() bool { return b.Used.Load() > b.Limit.Load()/16*11 }
+func (b *Budget) Full() bool { return b.Used.Load() > b.at(levelFull) }
 
 // ReclaimThreshold returns how many bytes one of n accounts may hold without making progress. That
 // is its share, or half of the mean if many small accounts have exhausted the budget.
@@ -79,9 +79,9 @@ func (a *Account) MayOwnMore() bool {
 	case a.tenant != nil && a.tenant.kept.Load() > limit/2:
 		return false
 	case a.tenant != nil && a.tenant.kept.Load() <= a.Budget.Share():
-		return used <= limit/16*15
+		return used <= a.Budget.at(levelRefuseLight)
 	}
-	return used <= limit/8*7
+	return used <= a.Budget.at(levelRefuse)
 }
 
 // Fits reports whether n more bytes may be charged to the account.
@@ -92,10 +92,10 @@ func (a *Account) Fits(n int) bool { return a.FitsPart(a.Used.Load(), n) }
 func (a *Account) FitsPart(used int64, n int) bool {
 	limit := a.Budget.Limit.Load()
 	all := a.Budget.Used.Load() + int64(n)
-	if a.tenant != nil && all > limit/8*7 && a.tenant.used.Load()+int64(n) > limit/4 {
+	if a.tenant != nil && all > a.Budget.at(levelRefuse) && a.tenant.used.Load()+int64(n) > limit/4 {
 		return false
 	}
-	return all <= limit/4*3 || (all <= limit && used+int64(n) <= a.Budget.Share())
+	return all <= a.Budget.at(levelReserve) || (all <= limit && used+int64(n) <= a.Budget.Share())
 }
 
 // OverShare reports whether the budget is tight and the account holds more than its share.

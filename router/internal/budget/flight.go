@@ -64,7 +64,7 @@ func (f *Flight) Update(b *Budget, s FlightState) {
 }
 
 // FlightsTight reports whether so many bytes are in flight that a sender may have to be slowed.
-func (b *Budget) FlightsTight() bool { return b.flights.bytes.Load() > b.Limit.Load()/4 }
+func (b *Budget) FlightsTight() bool { return b.flights.bytes.Load() > b.at(levelTight) }
 
 // isHeavy reports whether the flight, with n more bytes, exceeds 1/512 of the limit and a sixteenth of the mean.
 func (f *Flight) isHeavy(b *Budget, n int64) bool {
@@ -80,10 +80,10 @@ func (f *Flight) WithholdsCredit(b *Budget) bool { return b.FlightsTight() && f.
 // below the one at which the next router would refuse the messages. A sender with up to 1/2048 of the
 // limit never waits, because clients that cannot be paused may keep the total above both.
 func (f *Flight) Pauses(b *Budget, n, ahead int64) bool {
-	level := b.Limit.Load() / 4 * 3
+	most := b.at(levelReserve)
 	if f.isHeavy(b, n) {
-		level = b.Limit.Load() / 16 * 11
+		most = b.at(levelFull)
 	}
 	hasStopped := f.bytes > 0 && f.counted == 0
-	return b.FlightsTight() && !hasStopped && f.counted+n > b.Share()/64 && b.flights.bytes.Load()+ahead+n > level
+	return b.FlightsTight() && !hasStopped && f.counted+n > b.Share()/64 && b.flights.bytes.Load()+ahead+n > most
 }
