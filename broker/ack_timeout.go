@@ -47,11 +47,11 @@ func (c *ackClock) enlist(n int32) {
 	c.enlistments++
 }
 
-// noteUnread restarts the clock if n, the value of the flow property qd.unread, has changed. The consumer's
-// router is then not reading the client.
-func (c *ackClock) noteUnread(n int64) {
-	if n != c.unread {
-		c.unread, c.position = n, ackPosition{}
+// noteUnread takes the time for which the consumer's router has not read the client off the clock. total is the
+// value of the flow property qd.unread, and now is core.elapsed.
+func (c *ackClock) noteUnread(total, now int64) {
+	if total > c.unread {
+		c.since, c.unread = c.since+min(total-c.unread, now-c.since), total
 	}
 }
 

@@ -63,7 +63,7 @@ func (lc *lockedConn) returnCredit(in *inLink, n uint32) {
 // need not wait for a round trip after each.
 const minLargeCredit = 4
 
-// limitByBytes returns how much of the due credit a sender may get now (RT E46b). While earlier messages of
+// limitByBytes returns how much of the due credit a sender may get now (RT E46c). While earlier messages of
 // a client's sender are in flight, its unused credit is renewed only up to windowBytes. The router can then
 // stop the sender without a pause, and the bytes in its socket stay within the CPU caches. The rest of the
 // credit follows as messages arrive (noteArrivals), and all of it when none is in flight.
@@ -76,10 +76,10 @@ func (in *inLink) limitByBytes(due uint32) uint32 {
 }
 
 // isLimitedByBytes reports whether a client's sender has messages in flight, and its whole credit would
-// exceed windowBytes. A configured linkCapacity is always granted in full.
+// exceed windowBytes.
 func (in *inLink) isLimitedByBytes() bool {
 	isLarge := in.window.BytesOf(int(in.capacity)) > windowBytes
-	return isLarge && in.conn.opts.Role == RoleNormal && in.hasDefaultWindow() && in.held() > 0
+	return isLarge && in.conn.opts.Role == RoleNormal && in.held() > 0
 }
 
 // payCredit grants the sender n credit, and deducts it from the credit that the router owes the
@@ -347,9 +347,10 @@ func (r *Router) grantMemoryWaiters() {
 		case n == 0 || in.congested():
 			still = append(still, in)
 		default:
-			lc.payCredit(in, n)
+			paid := in.limitByBytes(n)
+			lc.payCredit(in, paid)
 			b.scheduleFlush(c)
-			if in.credit.Pending() > 0 {
+			if in.credit.Pending() > 0 && paid == n {
 				still = append(still, in)
 			} else {
 				in.credit.Release(credit.Memory)

@@ -20,7 +20,7 @@ type leg struct {
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles
 // or drops it.
 func (cr *connReader) routeMessage(m *message) {
-	if (m.held || m.in.isRouted()) && cr.holdsBack(m) {
+	if (m.held || m.in.isRouted()) && cr.postpones(m) {
 		return
 	}
 	legs := cr.planLegs(m, cr.b.legs[:0])
@@ -38,9 +38,10 @@ func (cr *connReader) routeMessage(m *message) {
 	}
 }
 
-// holdsBack reports whether a complete message is not to be routed now, because it waits in its sender's
-// outbox or is a routed transaction's command that must wait. Taps see the former here.
-func (cr *connReader) holdsBack(m *message) bool {
+// postpones reports whether a complete message is not to be routed now, because it waits in its sender's
+// outbox or is a routed transaction's command that must wait. It shows a message in an
+// outbox to the taps.
+func (cr *connReader) postpones(m *message) bool {
 	if !m.held {
 		return m.in.pair.toCoordinator && cr.holdCommand(m)
 	}

@@ -1,6 +1,10 @@
 package router
 
-import "qdrouter/router/internal/budget"
+import (
+	"slices"
+
+	"qdrouter/router/internal/budget"
+)
 
 // While memory is short, a client's large backlog is slowed either by its session window or by a pause
 // of its reader (RT F63). The window acts earlier, and hides none of the client's outcomes, but a closing
@@ -8,17 +12,16 @@ import "qdrouter/router/internal/budget"
 // that loss. So the router leaves a presettled message to the pause if a pause can stop it, and the
 // message is then "covered". This file decides which messages are covered.
 
-// needsWindow reports whether the session's window may close after the current read, because the read
-// had a message that is not covered. It forgets that message.
-func (cr *connReader) needsWindow(s *session) bool {
+// takeUncovered reports whether the current read had a message of the session that is not covered, so that its
+// window may close. It resets that record for the next read.
+func (cr *connReader) takeUncovered(s *session) bool {
 	isUncovered := s.streams.isUncovered
 	s.streams.isUncovered = false
 	return isUncovered || cr.opts.Role != RoleNormal || s.routed.Load()
 }
 
 // coverStreams records the streams among some of the client's transfers that are not covered. addPath must
-// have seen the transfers. Interleaved streams are never covered, because a backlog may need the rest of one.
-// No connection may be locked.
+// have seen the transfers. No connection may be locked.
 func (cr *connReader) coverStreams(transfers []outTransfer) {
 	var covered *stream
 	for i := range transfers {
@@ -27,7 +30,7 @@ func (cr *connReader) coverStreams(transfers []outTransfer) {
 		if s == nil || s == covered || s.from.conn != cr.Conn || s.from.sess.streams.isUncovered {
 			continue
 		}
-		if s.wasPresettled && o.isCleared && s.from.sess.partials.Len() <= 1 && cr.mayPauseFor(o.out) {
+		if s.wasPresettled && o.isCleared && cr.mayPauseFor(o.out) && !cr.uploadsBeside(s.from) {
 			covered = s
 		} else {
 			s.from.sess.streams.isUncovered = true
@@ -41,6 +44,12 @@ func (cr *connReader) mayPauseFor(out *outLink) bool {
 	hasStopped := out.conn.lock().hasStopped(out, cr.b.now)
 	out.conn.unlock()
 	return !hasStopped && cr.consumption(cr.b.now).AllowsPause(budget.StreamBacklog)
+}
+
+// uploadsBeside reports whether another of the client's senders than in is streaming a message. The client may
+// then not be paused, because a backlog may need the rest of that message. No connection may be locked.
+func (cr *connReader) uploadsBeside(in *inLink) bool {
+	return slices.ContainsFunc(cr.arrivingStreams(), func(s *stream) bool { return s.from != in })
 }
 
 // coverOutbox records a message for the outbox of qe if it is not covered. in is the message's sender. The

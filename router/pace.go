@@ -144,8 +144,12 @@ func (cr *connReader) pause(wait func()) {
 	cr.shard.gate.yield(&cr.slot)
 	cr.paused.Store(true)
 	if cr.servesClients() {
-		cr.lock().scheduleSlowCheck(cr.r.now() + slowPollInterval)
+		cr.lock().beginPause(cr.r.now())
 		cr.unlock()
+		defer func() {
+			cr.lock().endPause(cr.b.now)
+			cr.unlock()
+		}()
 	}
 	wait()
 	cr.b.setTime(cr.r.now())

@@ -84,42 +84,42 @@ func (b *batch) reportInTransit(out *outLink) (next int64) {
 	return qe.reportedAt + progressInterval
 }
 
-// reportPause notifies the brokers of a client's consumers that their deliveries are not due, if the router
-// has just paused the client: the outcomes may be waiting in its socket. It returns the time at which to
-// repeat the report, or 0.
-func (lc *lockedConn) reportPause(b *batch) (next int64) {
-	heardAt := lc.heardSince(0)
-	if heardAt == 0 || b.now-heardAt >= progressInterval || !lc.servesClients() {
-		return 0
+// reportPause tells the brokers of a client's consumers for how long the router has not read the client since the last
+// report, because its outcomes and commits may have waited in its socket. It returns the time at which to repeat
+// the report, or 0.
+func (lc *lockedConn) reportPause(now int64) (next int64) {
+	w := &lc.slow
+	if w.pausedAt != 0 {
+		w.unreported, w.pausedAt, next = w.unreported+max(now-w.pausedAt, 0), now, now+slowPollInterval
 	}
-	lc.eng.Sessions(func(s *amqp.Session) {
-		if sess, ok := s.Owner.(*session); ok && sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval {
-			b.reportAllWaiting(sess, nil)
-			sess.reportUnreadCommit(b.now)
-		}
-	})
-	return b.now + slowPollInterval
+	if ms := w.unreported / int64(time.Millisecond); ms > 0 {
+		w.unreported %= int64(time.Millisecond)
+		lc.forEachLink(func(l *link) {
+			if l.out != nil && l.usesQueue() {
+				l.out.reportUnread(l.queueEnd.unread + ms)
+			}
+		})
+	}
+	return next
 }
 
-// reportUnreadCommit notifies the brokers of a transacted session's consumers that its commit may be waiting
-// in the client's socket. The session's connection must be locked.
-func (s *session) reportUnreadCommit(now int64) {
-	if !s.transacted {
-		return
-	}
-	s.s.Links(func(l *amqp.Link) {
-		if out, ok := l.Owner.(*outLink); ok && out.usesQueue() {
-			out.reportUnread(now)
-		}
-	})
+// beginPause starts to measure a pause of a client's reader for reportPause.
+func (lc *lockedConn) beginPause(now int64) {
+	lc.slow.pausedAt = now
+	lc.scheduleSlowCheck(now + slowPollInterval)
 }
 
-// reportUnread sends the flow property qd.unread with the value n to the embedded brokers of a consumer, if
-// that value is new. out is the link to the client, or at a relay to the client's router. Its connection must
-// be locked.
+// endPause ends the measurement that beginPause has started. A check that reports it is already scheduled.
+func (lc *lockedConn) endPause(now int64) {
+	lc.slow.unreported += max(now-lc.slow.pausedAt, 0)
+	lc.slow.pausedAt = 0
+}
+
+// reportUnread sends the flow property qd.unread to the embedded brokers of a consumer, if its value n has risen.
+// out is the link to the client, or at a relay to the client's router. Its connection must be locked.
 func (out *outLink) reportUnread(n int64) {
 	qe := out.queueEnd
-	if !qe.consumer || n == 0 || n == qe.unread {
+	if !qe.consumer || n <= qe.unread {
 		return
 	}
 	qe.unread = n

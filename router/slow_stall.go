@@ -44,6 +44,9 @@ type slowWatch struct {
 	unackedBytes     int        // bytes in the socket that the peer's host had not accepted at the last check
 	socketProgressAt int64      // when unackedBytes was last seen to change
 	writtenAt        int64      // when the socket to a router last took data
+
+	pausedAt   int64 // from when the reader's current pause is not in unreported; 0 = the reader is not paused
+	unreported int64 // nanoseconds of the reader's pauses that reportPause has yet to report
 }
 
 // stop forgets the links of a connection that has ended.
@@ -187,7 +190,7 @@ func (c *Conn) checkSlowConsumers(now int64) {
 		}
 	}
 	kept, next := lc.slow.stalls[:0], earlierDeadline(lc.checkSuspects(now, b), lc.checkTracked(now, b))
-	next = earlierDeadline(next, lc.reportPause(b))
+	next = earlierDeadline(next, lc.reportPause(now))
 	for _, out := range lc.slow.stalls {
 		at := lc.checkStall(out, now, b)
 		out.stall.watched = at != 0

@@ -14,13 +14,14 @@ import (
 
 // watchWindow checks a session's closed window until it reopens. The session's connection must be locked.
 func (s *session) watchWindow() {
-	if s.inLinks.Load() > 1 && !s.streams.watched {
+	if (s.inLinks.Load() > 1 || s.belongsToClient()) && !s.streams.watched {
 		s.streams.watched = true
 		s.pollWindow(timing.Backoff{First: 50 * time.Millisecond, Max: time.Second}, (*core).reviewWindow)
 	}
 }
 
-// reviewWindow ends the deadlocks of a session, and reports whether its window is still closed. Above 11/16 of
+// reviewWindow reopens a window if the shortage of memory has ended, and otherwise ends the deadlocks of its session. It
+// reports whether the window was still closed. Above 11/16 of
 // messageMemory, it leaves the deadlocks to reclaimMemory.
 func (co *core) reviewWindow(s *session) (isClosed bool) {
 	lc := s.conn.lock()
@@ -29,6 +30,9 @@ func (co *core) reviewWindow(s *session) (isClosed bool) {
 	var arriving []*stream
 	switch {
 	case !isClosed:
+	case s.streams.backlog.Load() <= s.backlogLimit()/2:
+		defer co.withConnLocked(s.conn, func(*lockedConn, *batch) { s.reopenWindow() })
+	case s.inLinks.Load() == 1:
 	case co.budget.Full():
 		co.requestMemoryCheck()
 	default:

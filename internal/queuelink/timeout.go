@@ -12,10 +12,8 @@ const AckTimeout amqp.Symbol = "qd:ack-timeout"
 
 const propertyUnread amqp.Symbol = "qd.unread"
 
-// SetUnread gives the flows of a consumer's link the property qd.unread, whose every change restarts the
-// broker's ackTimeout. It means that the consumer's router is not reading the client. Unlike
-// [StateWaiting], it needs no unsettled delivery, so it serves a consumer that has only its commit left to
-// send. n must differ each time, and must not be 0.
+// SetUnread gives the flows of a consumer's link the property qd.unread: the total time, in milliseconds, for which
+// the consumer's router has not read the client. That time does not count towards the ackTimeout.
 func SetUnread(l *amqp.Link, n int64) { SetProperty(l, propertyUnread, n) }
 
 // UnreadOf returns the value of a flow's property qd.unread, or 0.

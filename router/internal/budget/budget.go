@@ -43,11 +43,14 @@ func (b *Budget) Share() int64 { return b.Limit.Load() / 32 }
 // Full reports whether little remains except the reserve for accounts within their share.
 func (b *Budget) Full() bool { return b.Used.Load() > b.at(levelFull) }
 
+// IsExhausted reports whether less than one [Budget.Share] is free.
+func (b *Budget) IsExhausted() bool { return b.Used.Load() > b.Limit.Load()-b.Share() }
+
 // ReclaimThreshold returns how many bytes one of n accounts may hold without making progress. That
 // is its share, or half of the mean if many small accounts have exhausted the budget.
 func (b *Budget) ReclaimThreshold(n int) int64 {
-	if kept := b.Used.Load(); kept > b.Limit.Load()-b.Share() {
-		return min(b.Share(), kept/int64(2*max(n, 1)))
+	if b.IsExhausted() {
+		return min(b.Share(), b.Used.Load()/int64(2*max(n, 1)))
 	}
 	return b.Share()
 }

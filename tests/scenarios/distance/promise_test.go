@@ -10,24 +10,31 @@ import (
 	. "qdrouter/tests/internal/testbed"
 )
 
-// This file tests that the router does not take back the credit that it has granted (RT E9, E46b, F63, F93, F94a).
+// This file tests that the router does not take back the credit that it has granted (RT E9, E46c, F63, F93, F94a).
 
-// sendAndClose sends count presettled messages within the sender's credit, at 160 MB/s, and closes the connection. It fails the test if
-// a frame has to wait for the session window, because Proton and rhea would discard that frame at the close.
-func sendAndClose(t *Simulation, s *Sender, count, size int) {
+// sendPaced sends a message at 160 MB/s, and reports whether a frame had to wait for the session window.
+func sendPaced(s *Sender, m *amqp.Message, options ...SendOption) (hasWaited bool) {
 	s.Conn.Patience = time.Hour
+	s.AwaitCredit()
+	for d := s.Prepare(m, options...); d.Offset < len(d.Payload); time.Sleep(100 * time.Microsecond) {
+		end := min(d.Offset+16_000, len(d.Payload))
+		frame, part := &amqp.Transfer{More: end < len(d.Payload)}, d.Payload[d.Offset:end]
+		if !Locked(s.Conn, func() bool { return d.TryWriteTransfer(frame, part) }) {
+			hasWaited = true
+			d.WriteTransfer(frame, part)
+		}
+		d.Offset = end
+	}
+	return hasWaited
+}
+
+// sendAndClose sends count presettled messages within the sender's credit, and closes the connection. It fails the test if a frame has to
+// wait for the session window, because Proton and rhea would discard that frame at the close.
+func sendAndClose(t *Simulation, s *Sender, count, size int) {
 	m := Text(LargeBody(size))
 	for i := range count {
-		s.AwaitCredit()
-		for d := s.Prepare(m, Presettled); d.Offset < len(d.Payload); time.Sleep(100 * time.Microsecond) {
-			end := min(d.Offset+16_000, len(d.Payload))
-			write := func() bool {
-				return d.TryWriteTransfer(&amqp.Transfer{More: end < len(d.Payload)}, d.Payload[d.Offset:end])
-			}
-			if !Locked(s.Conn, write) {
-				t.Fatalf("message %d waits for the session window", i)
-			}
-			d.Offset = end
+		if sendPaced(s, m, Presettled) {
+			t.Fatalf("message %d has waited for the session window", i)
 		}
 	}
 	s.Conn.Close()
@@ -62,19 +69,61 @@ func TestWhatIsSentWithinCreditArrives(t *testing.T) {
 	}
 }
 
+// The client cannot be paused, because another router awaits the rest of its upload in another session.
+func TestWindowSlowsPresettledStreamsBesideAnUpload(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+		n.centre.Connect(t).Receiver("far").AcceptAll()
+		sink := n.site.Connect(t).Receiver("near")
+		consumeSteadily(t, sink, 1, 200*time.Millisecond)
+		time.Sleep(3 * time.Second)
+		client := n.site.Connect(t)
+		far, near := client.Sender(Named, "far"), client.Conn.Session().Sender(Named, "near")
+		far.Prepare(Text(LargeBody(1_000_000))).SendUpTo(500_000)
+		defer n.watchMemory()()
+		for range 40 {
+			sendPaced(near, Text(LargeBody(1_000_000)), Presettled)
+		}
+		expectArrivals(sink, 40)
+	})
+}
+
+// The session's own backlog never moves.
+func TestWindowReopensAfterAShortage(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := startSmallRouter(t)
+		slow := r.Connect(t).Receiver("slow")
+		r.Connect(t).Receiver("stopped")
+		timeToSend(r.Connect(t).Sender(Named, "slow"), 50, 100_000)
+		s := r.Connect(t).Sender(Named, "stopped")
+		s.AwaitCredit()
+		s.Send(Text(LargeBody(2_000_000)))
+		time.Sleep(time.Second)
+		slow.AcceptAll()
+		time.Sleep(time.Minute)
+		healthy := Reach(s.Session, Named, r.Connect(t).Receiver("healthy"))
+		sendAndClose(t, healthy, 100, 100_000)
+	})
+}
+
 // Proton takes a window that shrinks below its frames in flight for an unlimited one. The test client does the same, because it writes all
 // its frames before it reads the router's flow.
 func TestClientThatOverrunsItsWindowIsPaused(t *testing.T) {
 	t.Parallel()
-	for name, distribution := range map[string]string{"one consumer": "balanced", "multicast": "multicast"} {
+	for name, c := range map[string]struct{ distribution, role string }{
+		"one consumer": {"balanced", "normal"}, "multicast": {"multicast", "normal"}, "route container": {"balanced", "route-container"},
+	} {
 		Simulated(t, name, func(t *Simulation) {
 			const count, memory = 70, 56 << 20
-			r := Standalone(t, Section("address", Attributes{"prefix": "images", "distribution": distribution}))
+			r := Standalone(t, Section("address", Attributes{"prefix": "images", "distribution": c.distribution}))
 			r.Settings = Attributes{"messageMemory": fmt.Sprint(memory)}
+			port := r.Listen(Attributes{"role": c.role})
 			Start(r)
 			sink := r.Connect(t).Receiver("images")
 			consumeSteadily(t, sink, 1, 150*time.Millisecond)
-			all := sendAhead(t, r.Connect(t).Sender(Named, "images"), Text(LargeBody(1_000_000)), count)
+			all := sendAhead(t, Dial(t, port).Session().Sender(Named, "images"), Text(LargeBody(1_000_000)), count)
 			time.Sleep(time.Second)
 			if used := memoryUsed(r.Agent(t)); !Matches(used, AtMost(memory)) {
 				t.Errorf("the router uses %v bytes of %d", used, memory)
@@ -84,18 +133,43 @@ func TestClientThatOverrunsItsWindowIsPaused(t *testing.T) {
 	}
 }
 
-// The pause of a client that overruns its window ends even if its consumer never takes a message.
-func TestOverrunForAStoppedConsumerEnds(t *testing.T) {
+// The pause of a client that overruns its window ends even if its consumers never take a message, and each holds less than its share.
+func TestOverrunForStoppedConsumersEnds(t *testing.T) {
+	t.Parallel()
+	for _, consumers := range []int{1, 80} {
+		Simulated(t, fmt.Sprint(consumers), func(t *Simulation) {
+			r := Standalone(t)
+			r.Settings = Attributes{"messageMemory": "56M"}
+			Start(r)
+			for range consumers {
+				r.Connect(t).Receiver("images")
+			}
+			client := r.Connect(t)
+			sendAhead(t, client.Sender(Named, "images"), Text(LargeBody(1_000_000)), 70)
+			time.Sleep(time.Second)
+			client.Conn.Patience = time.Minute
+			client.Conn.Session().Agent().Rows("router", "id")
+		})
+	}
+}
+
+// QUEUE 3.12. The connection is paused for under a second in every ten.
+func TestHungConsumerTimesOutBetweenPauses(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t)
-		r.Settings = Attributes{"messageMemory": "56M"}
-		Start(r)
-		r.Connect(t).Receiver("images")
-		client := r.Connect(t)
-		all := sendAhead(t, client.Sender(Named, "images"), Text(LargeBody(1_000_000)), 60)
-		all[0].ExpectOutcome(amqp.CodeReleased)
-		client.Agent().Rows("router", "id")
+		r := startSmallRouter(t, Section("queue", Attributes{"name": "jobs", "durable": false, "ackTimeout": 15000}))
+		consumeSteadily(t, r.Connect(t).Receiver("archive"), 1, 70*time.Millisecond)
+		r.Connect(t).Sender(Named, "jobs").Put(Text("first"))
+		service := r.Connect(t)
+		jobs := service.Receiver("jobs")
+		jobs.Fetch("first")
+		for range 3 {
+			timeToSend(service.Sender(Named, "archive"), 130, 100_000, Presettled)
+			time.Sleep(10 * time.Second)
+		}
+		if jobs.Usable() {
+			t.Error("the consumer is still attached after 30 s")
+		}
 	})
 }
 
@@ -116,7 +190,7 @@ func TestPauseDoesNotCountTowardsAckTimeout(t *testing.T) {
 				job := jobs.Fetch("first")
 				finish := func() { Accept(job) }
 				if isTransacted {
-					txn := service.Controller().Declare()
+					txn := service.Conn.Session().Controller().Declare()
 					txn.Acknowledge(job)
 					finish = txn.Commit
 				}
@@ -152,7 +226,7 @@ func TestPresettledBacklogOutlastsAHesitation(t *testing.T) {
 	}
 }
 
-// RT E46b
+// RT E46c
 func TestLaterCreditIsLimitedByBytes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ size, whileInFlight int }{{1000, 249}, {100_000, 41}, {1_000_000, 4}} {
