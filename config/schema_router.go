@@ -108,7 +108,7 @@ var routerTypes = []EntityType{
 			{Name: "queuePlacement", Type: Enum, Enum: []string{"auto", "local"}, Default: "auto", Create: true, New: true,
 				Description: "where a router without a dataDir creates a queue or topic whose request names neither a broker nor durable. auto: at a broker with a dataDir if the network has one, which the clients of an edge router reach only through the uplink; local: at this router. A reload applies it to later requests"},
 			{Name: "drainOnSigterm", Type: Boolean, Create: true, New: true,
-				Description: "whether SIGTERM or SIGINT drains the router before it exits, as the operation DRAIN does. If not set, it drains for up to 8 seconds in a network with queues or topics. If false, or on a second signal, it stops at once"},
+				Description: "whether SIGTERM or SIGINT drains the router before it exits, as the operation DRAIN does. If not set, it drains for up to 8 seconds in a network with queues or topics, or while presettled messages are waiting or arriving. If false, or on a second signal, it stops at once"},
 			{Name: "drainTimeoutSeconds", Type: Integer, Create: true, New: true,
 				Description: "time after which a draining router exits even if clients remain, 1 to 3600 seconds. Defaults to 30"},
 			{Name: "joinWaitSeconds", Type: Integer, Create: true, New: true,

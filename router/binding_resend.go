@@ -48,6 +48,7 @@ func (qb *queueBinding) resend() {
 // reportDrops records refused messages whose sender gets no outcome, and logs at most one line a
 // minute.
 func (qb *queueBinding) reportDrops(drops outbox.Drops) {
+	qb.core.noteLost(drops.Count)
 	qb.noteFailure(incident.MessagesDropped, drops.Count, drops.Reason)
 	if all, now := &qb.core.queueBindings, qb.core.now(); now >= all.nextDropLog {
 		all.nextDropLog = now + refusalLogInterval

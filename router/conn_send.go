@@ -31,6 +31,7 @@ type lockedConn struct {
 	flushDue          bool                       // the connection is queued for a delayed, combined write
 	writingBytes      int                        // size of the buffer being written
 	pendingSeen       int                        // the bytes of eng.Pending() that noteCongestion has counted, or that had a fair turn
+	output            settledOutput              // the messages in the buffers that nobody would send again
 	outputCharged     int                        // bytes of output charged to the account
 	queuedBytes       int64                      // bytes in the queues of all outgoing links
 	dead              bool                       // the socket accepts no more output
@@ -127,6 +128,7 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 			lc.eng.Out = lc.spare
 			lc.spare = nil
 			lc.eng.OutTaken()
+			lc.output.taken = lc.output.encoded
 			lc.pendingSeen = 0
 			if lc.fair != nil {
 				lc.fair.owed = 0
@@ -182,6 +184,7 @@ func (c *Conn) tryWrite(sink deflate.Sink, p []byte) (buf []byte, n int, err err
 // refill encodes waiting transfers into the output space that a write has freed. written is the
 // size of the write, and waited is how long it blocked.
 func (lc *lockedConn) refill(written int, waited time.Duration, b *batch) {
+	lc.output.written = lc.output.taken
 	if lc.fair != nil {
 		written = lc.wireSize(written)
 		lc.fair.batch.Wrote(written, waited)

@@ -46,6 +46,14 @@ func (s *settleRate) add(n, now uint32) {
 	s.buckets[now%uint32(len(s.buckets))] += n
 }
 
+// isRecent reports whether there was a settlement in the second now or the one before. It also advances
+// the window.
+func (s *settleRate) isRecent(now uint32) bool {
+	s.advance(now)
+	n := uint32(len(s.buckets))
+	return s.buckets[now%n]+s.buckets[(now+n-1)%n] > 0
+}
+
 // perSecond returns the average over the five whole seconds before now, which is in seconds. It
 // also advances the window.
 func (s *settleRate) perSecond(now uint32) uint32 {

@@ -65,6 +65,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	linkIsEnding := out.closed || (out.isRouted() && out.pair.pendingDetach != nil)
 	if linkIsEnding || lc.dead {
 		o.span.noteDropped()
+		lc.noteCopyLost(out, o.settled, o.own)
 		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		return
 	}
@@ -98,12 +99,14 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		if o.tag != nil && o.via.feedsClient {
 			lc.noteReceipt(out, o.copy, o.tag)
 		}
+		lc.noteEncoded(out, o.settled, o.own)
 		lc.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
 		return
 	}
 	if !lc.canQueue(o, b) {
 		o.span.noteDropped()
 		lc.noteLateWork(out, o.state)
+		lc.noteCopyLost(out, o.settled, o.own)
 		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
 		lc.refreshQueueEnd(&out.link, b) // the message has not used its credit
 		return
@@ -374,6 +377,7 @@ func (lc *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queu
 		if it.settled {
 			out.counts.Presettled++
 		}
+		lc.noteCopyLost(out, it.settled, it.own)
 		lc.abandonCopy(it.copy, it.creditTo, it.settled, out, amqp.StateReleased, b)
 	}
 	out.noteRemoved(n > 0)
@@ -496,6 +500,7 @@ func (lc *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool 
 			return false
 		}
 	}
+	lc.noteEncoded(out, it.settled, it.own)
 	lc.finishSend(out, it.copy, it.settled, it.creditTo, it.arrivedAt, b)
 	return true
 }

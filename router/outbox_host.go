@@ -212,6 +212,7 @@ func (qb *queueBinding) setRefusal(why *amqp.Error) {
 
 func (qb *queueBinding) closeOutbox() {
 	defer qb.client.conn.lock().unlock()
+	qb.core.noteLost(qb.kept.Owned())
 	qb.kept.Close()
 }
 

@@ -11,7 +11,6 @@ import (
 	"qdrouter/internal/departure"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
-	"qdrouter/internal/timing"
 	"qdrouter/router/internal/gate"
 )
 
@@ -122,32 +121,14 @@ func (out *outLink) noteRateLimit(f *amqp.Flow) {
 	atCeiling := queuelink.Lookup(f.Properties, propRateLimited) != nil
 	switch limited, was := atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
 	case atCeiling && !was:
-		out.conn.r.limitedLinks.Add(1)
 		out.rateLimited.Store(true)
 	case was && !limited:
-		out.conn.r.endLinkLimit()
 		out.rateLimited.Store(false)
 	}
 }
 
-// endLinkLimit records that a rate-limited link has closed, or is not limited any more.
-func (r *Router) endLinkLimit() {
-	r.limitedUntil.Store(r.now() + int64(limitedFor))
-	r.limitedLinks.Add(-1)
-}
-
-// limitedFor is how long an edge router counts as rate-limited after its last link has stopped
-// being limited. It exceeds the time for which a message may wait for its queue.
-const limitedFor = 2 * timing.SendPatience
-
-// uplinkWasLimited reports whether this edge router has a rate-limited link, or has recently had
-// one.
-func (r *Router) uplinkWasLimited() bool {
-	return r.limitedLinks.Load() > 0 || r.now() < r.limitedUntil.Load()
-}
-
 // reportBacklog puts the length of the link's queue into any answer to an interior router's flow,
-// for [Router.LiftEdgeLimits].
+// for [Router.Held].
 func (out *outLink) reportBacklog() {
 	if out.conn.isUplink() {
 		out.amqp.Available = amqp.Some(uint32(out.queue.len()))

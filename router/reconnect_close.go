@@ -41,15 +41,17 @@ func (co *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 		co.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", id)
 		if c != nil {
 			c.closedForReconnect.Store(true)
+			co.noteLost(c.locked.edgeBacklog().Messages)
 		}
 	}}
 	switch {
 	case c != nil && c.departure != nil:
 		c.departure.Shorten(plan, time.Duration(d.start-c.departure.start))
 	case c != nil:
+		h := &departingConn{connHost: connHost{c}, startSecond: uint32(d.start / int64(time.Second)), earlierSenders: co.stop.addDeparture(c)}
+		d.Host, c.departure = h, d
 		lc := c.lock()
-		d.Host = &departingConn{connHost: connHost{c}, startSecond: uint32(d.start / int64(time.Second)), repliesDue: lc.counts.LastDelivery + int64(departure.ReplyWait)}
-		c.departure = d
+		h.repliesDue = lc.counts.LastDelivery + int64(departure.ReplyWait)
 		lc.leaving = true
 		lc.unlock()
 		co.stepDeparture(d, 0)
@@ -74,8 +76,11 @@ func (co *core) farewell() string {
 
 func (co *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 	hadCredit := d.GivesCredit()
-	if h, ok := d.Host.(*departingConn); ok && co.stopsBrokers && h.c.isSoleUplink() {
-		d.IsNeeded = hadCredit && h.c.flushOwnSenders()
+	if h, ok := d.Host.(*departingConn); ok && co.stopsBrokers {
+		d.IsNeeded, d.Held = false, 0
+		if hadCredit {
+			d.IsNeeded, d.Held = h.observeStop(co)
+		}
 	}
 	again := d.Step(time.Duration(co.now() - d.start))
 	// Restart the backoff: an edge router loses the presettled messages that it receives from now
@@ -96,6 +101,28 @@ type departingConn struct {
 	private     []*link    // links to external brokers that pausePrivate has yet to pause
 	startSecond uint32
 	repliesDue  int64
+
+	earlierSenders int  // how many connections with presettled senders a stop has sent away before this one
+	awaitsSenders  bool // one of those is still open, and this connection may take its messages
+	isOwnSource    bool // the peer is a client of a stopping router, and itself sends presettled messages
+}
+
+// observeStop reports whether messages of other clients may yet need the connection (CFG A28e), and how many
+// held messages wait for it.
+func (h *departingConn) observeStop(co *core) (isNeeded bool, held int) {
+	c := h.c
+	h.awaitsSenders = co.hasSendersAmong(h.earlierSenders) && c.hasLink((*link).takesPresettled)
+	h.isOwnSource = c.servesClients() && c.hasLink((*link).sendsPresettled)
+	servesSenders := c.isOnlyPathToQueues() && c.flushOwnSenders()
+	lc := c.lock()
+	defer lc.unlock()
+	held, _ = lc.countOutgoing()
+	return h.awaitsSenders || servesSenders, held
+}
+
+// keepsForSenders reports whether the link must stay bound, because senders that have yet to leave may need it.
+func (h *departingConn) keepsForSenders(out *outLink) bool {
+	return (h.awaitsSenders || h.isOwnSource) && out.takesPresettled()
 }
 
 func (h *departingConn) Peer() departure.Peer {
@@ -114,7 +141,7 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 		switch out := l.out; {
 		case l.needsPause():
 			h.private = append(h.private, l)
-		case out == nil:
+		case out == nil, h.keepsForSenders(out):
 		case out.hasBinding() && queuelink.IsTemporary(out.binding.name) && h.c.r.now() < h.repliesDue:
 			inFlight = true
 		case out.relaysToEdge() && h.staysBound(out, false):
@@ -162,7 +189,7 @@ func (h *departingConn) stopRelaying() (inProgress bool) {
 	}
 	h.c.locked.forEachLink(func(l *link) {
 		out := l.out
-		if out != nil && out.relaysToEdge() && !h.staysBound(out, out.first != nil || out.queue.n > 0) {
+		if out != nil && out.relaysToEdge() && !h.keepsForSenders(out) && !h.staysBound(out, out.first != nil || out.queue.n > 0) {
 			h.receivers = append(h.receivers, out)
 		}
 	})
@@ -253,11 +280,15 @@ func (h *departingConn) IsBusy(l *amqp.Link) bool {
 	return false
 }
 
-func (h *departingConn) IsReading() bool { return h.c.parsing.Load() }
+// IsReading includes the bytes that a pause of the reader has left in the socket.
+func (h *departingConn) IsReading() bool {
+	c := h.c
+	return c.parsing.Load() || c.paused.Load() || (c.resumedAt.Load() != 0 && c.wire.Unread())
+}
 
 func (h *departingConn) CloseWrite() bool {
 	lc := h.c.lock()
-	written := !lc.writing && len(lc.eng.Out) == 0
+	written := !lc.writing && len(lc.eng.Out) == 0 && !lc.hasUntakenOutput()
 	lc.unlock()
 	if !written {
 		return false
@@ -267,18 +298,19 @@ func (h *departingConn) CloseWrite() bool {
 		err = half.CloseWrite()
 	}
 	if err != nil {
-		h.Cut()
+		h.c.wire.Cut()
 	}
 	return true
 }
 
-func (h *departingConn) Cut() { h.c.wire.Cut() }
+func (h *departingConn) Cut() { h.c.cutAtStop() }
 
 // closeAtShutdown ends a connection at once (CFG A28).
 func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
 		lc := &c.locked
 		lc.interceptors.commits.ReturnParked()
+		lc.eng.Seal(false) // presettled messages that cross the close must be counted as lost
 		isOpenClient := c.hasOpened() && c.opts.Incoming && c.servesClients()
 		if isOpenClient && c.remote.Load().traits.StallsAtClose {
 			c.closedForReconnect.Store(true)

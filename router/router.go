@@ -36,13 +36,12 @@ type Router struct {
 	endedLinks       atomic.Int64  // links that have ended since the last heap trim
 	redirected       atomic.Uint64 // deliveries that took a fallback
 	droppedLate      atomic.Uint64 // presettled deliveries dropped at an out-link
+	stop             stopState
 	departures       atomic.Int64  // fair-queueing flows whose sender has left (RT F90)
 	slowSettlements  atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
 	consumerOutcomes consumerOutcomes
 	traceAll         atomic.Bool
-	limitedLinks     atomic.Int32 // the number of open links that an interior router's rate limit slows
-	limitedUntil     atomic.Int64 // until when an edge router still counts as rate-limited; see limitedFor
 	stopping         atomic.Bool  // Close has been called
 	shardPolls       atomic.Int32 // the number of running timers that poll the shards of external queues
 	taps             tap.Set
@@ -282,6 +281,7 @@ func (r *Router) Close() {
 	}
 	r.closed = true
 	r.stopping.Store(true)
+	r.stop.begun.Store(true)
 	n := len(r.conns)
 	r.connMu.Unlock()
 	if n > 0 {
@@ -296,7 +296,7 @@ func (r *Router) Close() {
 		}
 		t.Stop()
 		for _, c := range r.allConns() {
-			c.wire.Cut()
+			c.cutAtStop()
 		}
 		<-r.empty
 	}

@@ -359,6 +359,7 @@ func (s *Server) Close() {
 		if s.stopSpreading != nil {
 			s.stopSpreading()
 		}
+		parked := s.parked()
 		s.leaveClusters()
 		s.drain.running.Wait() // after leaveClusters, which interrupts a leadership transfer
 		for _, l := range listeners {
@@ -372,6 +373,7 @@ func (s *Server) Close() {
 			s.router.AnnounceStop()
 			s.closeState()
 			s.router.Close()
+			s.logLosses(max(parked, s.parked()))
 		}
 		s.stop()
 		s.issuers.close()

@@ -111,12 +111,16 @@ type Departure struct {
 	Farewell string // the description in the close frame, if the plan has no reason
 	Closed   func() // called within Host.Do, just before the connection is closed
 	IsNeeded bool   // other clients' messages depend on the connection, which prolongs its first phase as a transaction does
+	// Held is the number of messages that wait for the peer, and that nobody would send again. They prolong the first phase
+	// as IsNeeded does, and beyond Plan.Transact while their number falls.
+	Held int
 
 	phase      phase
 	since      time.Duration // the start of the phase, or when the output was last seen unwritten after the close
 	arrivedAt  time.Duration // when the latest transfer frame was noticed
 	quietAt    time.Duration // when the client will have been without work for quietTime
 	arrived    amqp.Serial
+	fewestHeld int // the lowest value of Held since its senders have left
 	halfClosed bool
 }
 
@@ -127,7 +131,7 @@ type activity struct {
 	transacting bool // a working session uses transactions
 	committing  bool // a coordinator owes an answer
 	sending     bool // a message of the client has no outcome yet
-	arriving    bool // a message from the client still lacks its last frame
+	arriving    bool // a message from the client is unread, or still lacks its last frame
 	hasCredit   bool // a sender has not answered its drain
 	arrived     amqp.Serial
 }
@@ -165,7 +169,14 @@ func (d *Departure) Step(now time.Duration) (again bool) {
 // observe applies the restrictions of the phase, also to links that are new, and returns what the
 // connection is doing.
 func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
-	a.working = d.Host.StopDeliveries() || d.IsNeeded
+	isNeeded := d.IsNeeded || d.Held > 0
+	if d.Held < d.fewestHeld {
+		d.Transact = max(d.Transact, min(now+settleTime, d.Limit*3/4))
+	}
+	if d.Held < d.fewestHeld || d.fewestHeld == 0 || d.IsNeeded {
+		d.fewestHeld = d.Held
+	}
+	a.working = d.Host.StopDeliveries() || isNeeded
 	if d.phase >= draining {
 		d.Host.StopCredit()
 	}
@@ -173,7 +184,8 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 		p.Transactions.holdCommits()
 	}
 	sessions := p.Transactions.observe(&a, d.Host)
-	a.sending = d.Host.IsReading()
+	a.arriving = d.Host.IsReading()
+	a.sending = a.arriving
 	p.Conn.Sessions(func(s *amqp.Session) {
 		a.arrived += s.NextIncomingID()
 		s.Links(func(l *amqp.Link) {
@@ -191,7 +203,7 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	if a.working || a.committing {
 		d.quietAt = now + quietTime
 	}
-	if (a.transacting || d.IsNeeded) && d.phase <= draining {
+	if (a.transacting || isNeeded) && d.phase <= draining {
 		d.Settle = max(d.Settle, min(d.quietAt, d.Transact))
 	}
 	if a.arrived != d.arrived {

@@ -7,14 +7,12 @@ import "qdrouter/amqp"
 type Backlog struct {
 	Links    int // links that still have waiting messages, or whose peer has not reported a number
 	Messages int // waiting messages, as far as peers have reported them
-	Arrived  int // messages that have arrived since the limits were lifted
 }
 
 // A linkBacklog is the part of a Backlog on one link.
 type linkBacklog struct {
-	end     amqp.Opt[amqp.Serial] // the delivery-count after the last waiting message; unset until the peer reports
-	counted amqp.Serial           // the delivery-count up to which messages are included in Limiter.arrived
-	asked   bool                  // a flow with echo set has not been answered
+	end   amqp.Opt[amqp.Serial] // the delivery-count after the last waiting message; unset until the peer reports
+	asked bool                  // a flow with echo set has not been answered
 }
 
 // Lift ends the limits on sending for the rest of the connection, and adds the peer's backlog to b.
@@ -27,12 +25,11 @@ func (m *Limiter) Lift(b *Backlog) {
 	if !m.lifted.Swap(true) {
 		for l, s := range m.senders {
 			s.allow(maxCredit) // the next transfer removes the ceilings
-			put(&m.backlogs, l, &linkBacklog{counted: l.Received()})
+			put(&m.backlogs, l, &linkBacklog{})
 		}
 	}
 	for l, x := range m.backlogs {
 		count := l.Received()
-		m.arrived, x.counted = m.arrived+int(count.Diff(x.counted)), count
 		if hasEnded(l) || (x.end.Set && !count.Before(x.end.V)) {
 			delete(m.backlogs, l)
 			continue
@@ -45,7 +42,6 @@ func (m *Limiter) Lift(b *Backlog) {
 			l.RequestEcho()
 		}
 	}
-	b.Arrived += m.arrived
 }
 
 // noteFlow sets the end of the backlog from the available field of the peer's flow. The end never

@@ -30,10 +30,8 @@ type Limiter struct {
 	depleted map[*sender]struct{} // recently used senders, whose credit topUp refills as the user's allowance recovers
 	attaches attachQueue
 
-	// After Lift, backlogs tracks the links with waiting messages, and arrived counts the messages
-	// received on them.
+	// After Lift, backlogs tracks the links with waiting messages.
 	backlogs map[*amqp.Link]*linkBacklog
-	arrived  int
 
 	timer      *time.Timer
 	wakeAt     time.Time // when timer fires; zero if it is not running

@@ -61,7 +61,7 @@ addresses that have a queue.`)
 		r.item(o.term, capitalize(o.text)+".")
 	}
 	r.section("SIGNALS")
-	r.item("SIGTERM, SIGQUIT, SIGINT", "Stop the router. The first SIGTERM drains it if the network has queues or topics; see drainOnSigterm.")
+	r.item("SIGTERM, SIGQUIT, SIGINT", "Stop the router. The first SIGTERM drains it if the network has queues or topics, or if presettled messages are waiting or arriving; see drainOnSigterm.")
 	r.item("SIGHUP", `Reload the configuration and apply the changes that need no restart: listeners, connectors,
 addresses, link routes, autolinks, exchanges, bindings, brokers, queues, replication, TLS profiles, policy, vhosts, tracing,
 log settings, messageMemory, queuePlacement and the members of a cluster. A warning names any change that needs a restart.

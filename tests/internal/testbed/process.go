@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -199,4 +200,14 @@ func (p *SimProcess) Drain() {
 func (p *SimProcess) Leads(broker string) bool {
 	m := p.Cluster(broker)
 	return m != nil && m.Status().State == raft.Active
+}
+
+var lossReport = regexp.MustCompile(`(?:Drain failed|Stopped without a drain): (\d+) messages`)
+
+// ReportedLost returns the number of messages that this run has logged as lost at its stop (CFG A28b).
+func (p *SimProcess) ReportedLost() (n int) {
+	if found := lossReport.FindStringSubmatch(strings.Join(p.Log(), "\n")); found != nil {
+		n, _ = strconv.Atoi(found[1])
+	}
+	return n
 }

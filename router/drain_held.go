@@ -1,0 +1,223 @@
+package router
+
+import (
+	"sync/atomic"
+
+	"qdrouter/address"
+	"qdrouter/internal/clientrule"
+	"qdrouter/internal/ratelimit"
+	"qdrouter/router/internal/incident"
+)
+
+// A message is "held" from its arrival until its next hop has it, if nobody would send it again: it is
+// presettled, the router has settled it, or its sender has closed in order. A stop waits for the held
+// messages, and reports those that the router has dropped since the stop began (CFG A28b).
+//
+// Forwarding keeps no total. Router.Held walks the outboxes, the link queues and the output buffers,
+// and each place that drops a held message calls noteLost.
+
+// Held is the number of held messages at one moment.
+type Held struct {
+	Count   int
+	AtEdges int // the part of Count that rate-limited edge routers have yet to send here
+	// IsDelayed reports that some of the messages wait for a queue or a rate limit. Those may move after a
+	// pause of any length, whereas a consumer that takes nothing has stalled.
+	IsDelayed bool
+}
+
+// stopState is what a router records during its stop.
+type stopState struct {
+	begun atomic.Bool
+	lost  atomic.Int64 // the held messages that were dropped since then
+
+	// Owned by the core.
+	senders []uint64 // the connections with presettled senders, in the order of their departures
+	gone    int      // how many connections at the start of senders have ended
+}
+
+// noteLost counts n held messages that will not reach their next hop, if the router is stopping.
+func (r *Router) noteLost(n int) {
+	if n > 0 && r.stop.begun.Load() {
+		r.stop.lost.Add(int64(n))
+	}
+}
+
+// noteCopyLost counts a copy that is dropped, if it is a held message.
+func (lc *lockedConn) noteCopyLost(out *outLink, settled, own bool) {
+	lc.r.noteLost(oneIf(out.holds(settled, own)))
+}
+
+// noteEncoded counts a copy that has entered the output buffer, if it is a held message.
+func (lc *lockedConn) noteEncoded(out *outLink, settled, own bool) {
+	if out.holds(settled || out.presettles, own) {
+		lc.output.encoded++
+	}
+}
+
+// noteQueueLost counts the held messages in the queue of a link that is ending. An edge router also reports
+// those on its uplink, because a stopping interior router has taken their credit, and cannot count them.
+func (lc *lockedConn) noteQueueLost(out *outLink) {
+	n := out.countHeld()
+	lc.r.noteLost(n)
+	if isReported := out.backlog != nil || out.rateLimited.Load(); n > 0 && lc.isUplink() && !isReported {
+		lc.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: out.target, Count: uint64(n), Reason: "they had not been sent when their link on the uplink ended"})
+	}
+}
+
+// Lost returns the number of held messages that the router has dropped since its stop began. It is
+// final after Close.
+func (r *Router) Lost() int { return int(r.stop.lost.Load()) }
+
+// Held counts the held messages. During a stop, it also lifts the rate limits of edge routers, and asks
+// them for their backlogs.
+func (r *Router) Held() (h Held) {
+	r.callCore(func(co *core) {
+		for _, c := range co.allConns() {
+			connHost{c}.Do(func() { c.locked.addHeld(&h) })
+		}
+		for _, bindings := range co.queueBindings.byName {
+			for qb := range bindings {
+				if qb.kept != nil {
+					qb.client.conn.lock()
+					h.Count += qb.kept.Owned()
+					h.IsDelayed = h.IsDelayed || qb.kept.Owned() > 0
+					qb.client.conn.unlock()
+				}
+			}
+		}
+	})
+	return h
+}
+
+// addHeld adds the held messages on their way to and from the connection's peer. The messages of a paused
+// reader are unparsed, and count as one.
+func (lc *lockedConn) addHeld(h *Held) {
+	backlog := lc.edgeBacklog()
+	atEdge := max(backlog.Messages, backlog.Links) // an edge router that has not answered yet may have some
+	outgoing, isDelayed := lc.countOutgoing()
+	h.Count += atEdge + outgoing + oneIf(lc.paused.Load())
+	h.AtEdges += atEdge
+	h.IsDelayed = h.IsDelayed || isDelayed
+}
+
+// countOutgoing returns the number of held messages that wait for the connection's peer, and Held.IsDelayed
+// for them.
+func (lc *lockedConn) countOutgoing() (held int, isDelayed bool) {
+	lc.forEachLink(func(l *link) {
+		if out := l.out; out != nil {
+			n := out.countHeld()
+			held, isDelayed = held+n, isDelayed || (n > 0 && (out.rateLimited.Load() || out.leadsToBroker()))
+		}
+	})
+	return held + lc.output.unwritten(), isDelayed
+}
+
+// edgeBacklog ends the rate limit of an edge router during a stop, and returns the backlog that the limit
+// has left there.
+func (lc *lockedConn) edgeBacklog() (left ratelimit.Backlog) {
+	if lc.opts.Role == RoleEdge && lc.r.stop.begun.Load() {
+		lc.interceptors.limiter.Lift(&left)
+	}
+	return left
+}
+
+// countHeld returns the number of held messages in the link's queue. An outbox counts its own, whose
+// copies on a broker link are unsettled and no orphans.
+func (out *outLink) countHeld() (n int) {
+	for it := range out.queue.all() {
+		isLeft := it.copy != nil && it.copy.isOrphan() && it.copy.d.in.cause == clientrule.Closed && !it.copy.d.in.isFromBroker()
+		n += oneIf(out.holds(it.settled || isLeft, it.own))
+	}
+	return n
+}
+
+// holds reports whether a copy on the link is a held message. The router's own messages are not, nor those
+// of the protocols between routers.
+func (out *outLink) holds(settled, own bool) bool {
+	return settled && !own && !out.isUrgent() && !out.carriesLists
+}
+
+// isOfClient reports whether a message without a destination was meant for a client, as far as its
+// address shows.
+func (m *message) isOfClient() bool {
+	return !m.in.control && (m.to == nil || m.to.key.Class() == address.Mobile)
+}
+
+// settledOutput counts the messages that a connection has encoded as settled, as they pass through its
+// two output buffers.
+type settledOutput struct {
+	encoded uint64
+	taken   uint64 // the value of encoded when the latest write started
+	written uint64 // the value of taken when the latest write succeeded
+}
+
+func (o *settledOutput) unwritten() int { return int(o.encoded - o.written) }
+
+// hasUntakenOutput reports whether held messages may still be in the socket's send buffer.
+func (lc *lockedConn) hasUntakenOutput() bool { return lc.output.encoded > 0 && lc.wire.Untaken() > 0 }
+
+// cutAtStop closes the socket of a peer that has not closed in time. The messages in the socket's send
+// buffer count as one, because only their bytes are known.
+func (c *Conn) cutAtStop() {
+	lc := c.lock()
+	c.r.noteLost(oneIf(!lc.dead && lc.output.unwritten() == 0 && lc.hasUntakenOutput()))
+	lc.unlock()
+	c.wire.Cut()
+}
+
+// sendsPresettled reports whether presettled messages for ordinary addresses or link routes have arrived
+// on the link. It runs in the core, with the connection locked.
+func (l *link) sendsPresettled() bool {
+	if l.in == nil || l.counts.Presettled == 0 || l.isInterRouter() {
+		return false
+	}
+	a := l.in.addr.Load()
+	return l.in.anonymous || l.isRouted() || (a != nil && a.getsProxy())
+}
+
+// takesPresettled reports whether the link has been given presettled messages, and further ones would be
+// lost without it. It runs in the core, with the connection locked.
+func (l *link) takesPresettled() bool {
+	out := l.out
+	if out == nil || (l.counts.Presettled == 0 && (out.queue.n == 0 || !out.queue.at(0).settled)) {
+		return false
+	}
+	if !out.sharesAddress() {
+		return out.isRouted()
+	}
+	isReplaceable := out.addr.hasOneConsumerPerMessage() && len(out.addr.fwd.Load().remotes) > 0
+	return out.addr.getsProxy() && !isReplaceable
+}
+
+// hasLink reports whether f is true for one of the connection's links. It locks the connection.
+func (c *Conn) hasLink(f func(*link) bool) (found bool) {
+	c.lock().forEachLink(func(l *link) { found = found || f(l) })
+	c.unlock()
+	return found
+}
+
+// departureRank orders the connections at a stop, so that each leaves after those whose messages it takes.
+// A connection that both sends and takes presettled messages has the rank 1.
+func (c *Conn) departureRank() int {
+	isNextHop := c.hasLink(func(l *link) bool { return l.takesPresettled() || (l.servesOwnSender() && c.isOnlyPathToQueues()) })
+	return oneIf(isNextHop) + oneIf(isNextHop && !c.hasLink((*link).sendsPresettled))
+}
+
+// addDeparture records the start of a connection's departure, and returns the number of connections with
+// presettled senders that have started theirs before.
+func (s *stopState) addDeparture(c *Conn) (earlier int) {
+	earlier = len(s.senders)
+	if s.begun.Load() && c.hasLink((*link).sendsPresettled) {
+		s.senders = append(s.senders, c.opts.ID)
+	}
+	return earlier
+}
+
+// hasSendersAmong reports whether one of the first n connections in stopState.senders is still open.
+func (co *core) hasSendersAmong(n int) bool {
+	s := &co.stop
+	for s.gone < len(s.senders) && co.open.all[s.senders[s.gone]] == nil {
+		s.gone++
+	}
+	return s.gone < n
+}

@@ -1,0 +1,282 @@
+package outages
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// A presettledPath is a sender at a router that is about to stop, and the consumer of its messages.
+type presettledPath struct {
+	router *Router
+	in     *Receiver
+	out    *Sender
+}
+
+// joinAsContainer starts a router "hub" with a listener of role route-container, and a router with a consumer of "a" that connects to it.
+func joinAsContainer(t *Simulation, containerHas string, hubHas ...string) presettledPath {
+	hub, container := Interior(t, "hub", hubHas...), Interior(t, "container", containerHas)
+	port := hub.Listen(Attributes{"name": "brokers", "role": "route-container"})
+	container.Sections = append(container.Sections, Section("connector", Attributes{"host": "127.0.0.1", "port": port}))
+	Start(hub, container)
+	in := container.Connect(t).Receiver("a")
+	time.Sleep(10 * time.Second)
+	return presettledPath{hub, in, hub.Connect(t).Sender(Named, "a")}
+}
+
+// behindIdleClients connects so many clients that a long drain needs ten seconds to close them.
+func behindIdleClients(t *Simulation, r *Router) *Session {
+	for range 500 {
+		Dial(t, r.Clients)
+	}
+	return r.Connect(t)
+}
+
+var presettledPaths = map[string]func(t *Simulation) presettledPath{
+	"a consumer that is older than its sender": func(t *Simulation) presettledPath {
+		r := Standalone(t)
+		Start(r)
+		return presettledPath{r, r.Connect(t).Receiver("a"), r.Connect(t).Sender(Named, "a")}
+	},
+	"a consumer at an edge router": func(t *Simulation) presettledPath {
+		hub, site := startHubAndSite(t, 10, joinHub)
+		return presettledPath{hub, site.Connect(t).Receiver("a"), hub.Connect(t).Sender(Anonymous, "a")}
+	},
+	"a sender at an edge router that stops": func(t *Simulation) presettledPath {
+		hub := Interior(t, "hub")
+		site := Edge(t, "site").Join(hub)
+		Start(hub, site)
+		return presettledPath{site, hub.Connect(t).Receiver("a"), site.Connect(t).Sender(Named, "a")}
+	},
+	"a shared autolink on an incoming connection": func(t *Simulation) presettledPath {
+		return joinAsContainer(t, "", AutoLink("a", "brokers", "out", Attributes{"phase": 0}))
+	},
+	"a queue behind an incoming connection": func(t *Simulation) presettledPath {
+		return joinAsContainer(t, QueueSection("a"), WaypointSection("a"), AutoLink("a", "brokers", "out", nil), AutoLink("a", "brokers", "in", nil))
+	},
+	"an edge router's queue, and 500 other clients": func(t *Simulation) presettledPath {
+		hub, site := startHubAndSite(t, 10_000, joinHub)
+		return presettledPath{hub, site.Connect(t).Receiver("q"), behindIdleClients(t, hub).Sender(Named, "q")}
+	},
+}
+
+// CFG A28e: a sender streams presettled messages until its connection ends, and all of them arrive.
+func TestStopDeliversPresettledMessages(t *testing.T) {
+	t.Parallel()
+	for name, start := range presettledPaths {
+		for _, cause := range []string{"SIGTERM", "drain"} {
+			Simulated(t, name+", "+cause, func(t *Simulation) {
+				path := start(t)
+				c, p := leaver{Session: path.out.Session}, path.router.Process.(*SimProcess)
+				c.Receiver("slow").Grant(1) // its unsettled message delays the sender's departure
+				path.router.Connect(t).Sender(Named, "slow").Send(Text(""))
+				if name != "a queue behind an incoming connection" { // the hub's autolink would compete for the messages
+					path.in.AcceptAll()
+				}
+				time.Sleep(5 * time.Second)
+				time.AfterFunc(time.Second, map[string]func(){"SIGTERM": func() { p.Terminate(t) }, "drain": p.Drain}[cause])
+				sent := 0
+				for ; !c.isClosed(); time.Sleep(10 * time.Millisecond) {
+					if c.try(path.out, Text(fmt.Sprint(sent)), Presettled) != nil {
+						sent++
+					}
+				}
+				<-p.Ended
+				path.in.Conn.Do(func() { path.in.WriteFlow(10_000, false) })
+				time.Sleep(time.Second)
+				if got := len(path.in.Unread()); got != sent || sent < 100 || p.ReportedLost() != 0 {
+					t.Errorf("%d of %d messages have arrived, and %d are reported as lost", got, sent, p.ReportedLost())
+				}
+			})
+		}
+	}
+}
+
+// CFG A28c: an application at a listener of role route-container has sent more than its queue takes.
+func TestStopStoresTheMessagesOfARouteContainer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		access := Interior(t, "access")
+		host := Interior(t, "host", Section("queue", Attributes{"name": "q", "maxCount": 10})).Join(access)
+		port := access.Listen(Attributes{"role": "route-container"})
+		Start(access, host)
+		access.AwaitOnline(host)
+		SendPresettled(Dial(t, port).Session().Sender(Anonymous, "q"), 100)
+		time.Sleep(time.Second)
+		access.Process.Terminate(t)
+		host.Agent(t).Await("queue", "q", Attributes{"msgDepth": 100})
+	})
+}
+
+// CFG A27, A28b: 200 messages wait for a consumer at a router without queues. The stop delivers them, or reports their exact number.
+func TestStopDeliversOrReportsABacklog(t *testing.T) {
+	t.Parallel()
+	const backlog = 200
+	for _, tt := range []struct {
+		name     string
+		settings Attributes
+		closes   bool          // the sender's messages are unsettled, and it closes its link
+		pace     time.Duration // the consumer's time for a message; 0 = it takes none
+		lossless bool
+		within   time.Duration
+	}{
+		{name: "a slow consumer", pace: 25 * time.Millisecond, lossless: true, within: 7 * time.Second},
+		{name: "a slow consumer of a closed sender", closes: true, pace: 25 * time.Millisecond, lossless: true, within: 7 * time.Second},
+		{name: "a consumer that is too slow", pace: 100 * time.Millisecond, within: 9 * time.Second},
+		{name: "the same in a long drain", settings: Attributes{"drainOnSigterm": true}, pace: 100 * time.Millisecond, lossless: true, within: 22 * time.Second},
+		{name: "a stalled consumer in a long drain", settings: Attributes{"drainOnSigterm": true}, within: 10 * time.Second},
+		{name: "a stalled consumer of a closed sender", closes: true, within: 9 * time.Second},
+		{name: "no drain", settings: Attributes{"drainOnSigterm": false}, within: 1100 * time.Millisecond},
+	} {
+		Simulated(t, tt.name, func(t *Simulation) {
+			r := Standalone(t)
+			r.Settings = tt.settings
+			Start(r)
+			in, out, p := r.Connect(t).Receiver("a"), r.Connect(t).Sender(Named, "a"), r.Process.(*SimProcess)
+			in.Conn.Do(func() { in.AutoAccept = true })
+			for _, m := range Numbered(backlog) {
+				out.Send(m, func(d *Delivery) { d.Presettled = !tt.closes })
+			}
+			if tt.closes {
+				out.Detach()
+			}
+			time.Sleep(2500 * time.Millisecond) // the sender no longer counts as active
+			go func() {
+				for ; tt.pace > 0 && in.Usable(); time.Sleep(tt.pace) {
+					in.Grant(1)
+				}
+			}()
+			began := time.Now()
+			p.Terminate(t)
+			took := time.Since(began)
+			time.Sleep(time.Second)
+			if lost := backlog - len(in.Unread()); lost != p.ReportedLost() || (lost == 0) != tt.lossless || took > tt.within {
+				t.Errorf("%d messages are lost and %d reported, after %v", lost, p.ReportedLost(), took)
+			}
+		})
+	}
+}
+
+// CFG A28b: the messages are in the output buffer of a connection whose peer is unreachable.
+func TestStopReportsUnwrittenOutput(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		near := Interior(t, "near")
+		far := Interior(t, "far").Join(near)
+		Start(near, far)
+		in, p := far.Connect(t).Receiver("a"), near.Process.(*SimProcess)
+		out := Reach(near.Connect(t), Named, in)
+		t.Network.Limit(simnet.Between("near", "far"), 50_000)
+		for range 100 {
+			out.Send(Text(LargeBody(20_000)), Presettled)
+		}
+		time.Sleep(time.Second)
+		p.Terminate(t)
+		time.Sleep(time.Minute)
+		if lost := 100 - len(in.Unread()); lost == 0 || p.ReportedLost() < lost {
+			t.Errorf("%d messages are lost, and %d reported", lost, p.ReportedLost())
+		}
+	})
+}
+
+// CFG A28a: the router has paused a sender for lack of memory, so that most of its messages are still in its socket.
+func TestStopReadsAPausedSender(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const count = 200
+		r := Standalone(t)
+		r.Settings = Attributes{"messageMemory": "8M", "drainOnSigterm": true}
+		Start(r)
+		in, p := r.Connect(t).Receiver("a"), r.Process.(*SimProcess)
+		out := DialAs(t, r.Clients, QpidJMS, AsQpidJMS).Session().Sender(Named, "a")
+		out.AwaitCredit()
+		body := Text(LargeBody(100_000))
+		go func() {
+			for ; in.Usable(); time.Sleep(70 * time.Millisecond) {
+				in.Grant(1)
+			}
+		}()
+		time.AfterFunc(time.Second, func() { p.Terminate(t) })
+		for range count {
+			out.Send(body, Presettled)
+		}
+		<-p.Ended
+		if got := len(in.Unread()); got != count || p.ReportedLost() != 0 {
+			t.Errorf("%d of %d messages have arrived, and %d are reported as lost", got, count, p.ReportedLost())
+		}
+	})
+}
+
+// CFG A27: a presettled sender that has fallen silent does not delay a stop.
+func TestStopWithoutHeldMessagesIsImmediate(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "hub")
+		site := Edge(t, "site").Join(hub)
+		Start(hub, site)
+		in := hub.Connect(t).Receiver("a")
+		SendPresettled(Reach(site.Connect(t), Named, in), 10)
+		time.Sleep(3 * time.Second)
+		for _, r := range []*Router{hub, site} {
+			p := r.Process.(*SimProcess)
+			p.Terminate(t)
+			if log := fmt.Sprint(p.Log()); strings.Contains(log, "Draining") || p.ReportedLost() > 0 {
+				t.Errorf("router %s has drained, or reported a loss:\n%s", r.ID, log)
+			}
+		}
+	})
+}
+
+// CFG A28d: an edge router has no credit for a moment before its uplink closes, and reports the presettled messages that it then drops.
+func TestEdgeRouterReportsWhatWaitedForItsUplink(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 20*time.Millisecond, func(t *Simulation) {
+		hub, site := startHubAndSite(t, 10, joinHub)
+		out, p := Reach(site.Connect(t), Named, hub.Connect(t).Receiver("a")), hub.Process.(*SimProcess)
+		time.AfterFunc(time.Second, p.Drain)
+		for c := (leaver{Session: out.Session}); !hasLostItsUplink(site); time.Sleep(10 * time.Millisecond) {
+			c.try(out, Text(""), Presettled)
+		}
+		<-p.Ended
+		ExpectEvent(t, site, "messages dropped", "uplink")
+	})
+}
+
+// CFG A28b: the routers' own messages about the addresses of departing clients are no loss.
+func TestStopOfAnIdleNetworkReportsNoLoss(t *testing.T) {
+	t.Parallel()
+	for _, drains := range []bool{false, true} {
+		Simulated(t, fmt.Sprint("drain ", drains), func(t *Simulation) {
+			hub := Interior(t, "hub")
+			routers := []*Router{hub, Interior(t, "other").Join(hub)}
+			for i := range 4 {
+				routers = append(routers, Edge(t, fmt.Sprint("site", i)).Join(routers[i%2]))
+			}
+			Start(routers...)
+			for i, r := range routers {
+				s := r.Connect(t)
+				s.Receiver(fmt.Sprint("a", i))
+				for j := range routers {
+					s.Sender(Named, fmt.Sprint("a", j))
+				}
+			}
+			time.Sleep(10 * time.Second)
+			for _, i := range []int{2, 0, 1, 3} {
+				p := routers[i].Process.(*SimProcess)
+				if drains {
+					p.Drain()
+				} else {
+					p.Terminate(t)
+				}
+				if n := p.ReportedLost(); n > 0 {
+					t.Errorf("router %s reports %d lost messages", routers[i].ID, n)
+				}
+			}
+		})
+	}
+}
