@@ -68,7 +68,9 @@ func outage(stop func(*SimProcess)) func(*run, *node, *history.Fault) func() {
 		n.outages.Add(1)
 		p := n.running.Swap(nil)
 		stop(p)
-		f.DrainFailed = f.Orderly && strings.Contains(strings.Join(p.Log(), ""), "Drain failed")
+		if f.Orderly {
+			f.ReportedLost = p.ReportedLost()
+		}
 		return func() {
 			n.start()
 			n.outages.Add(1)

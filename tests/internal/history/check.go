@@ -9,6 +9,7 @@ import (
 
 // A checker holds the indexes of one check.
 type checker struct {
+	reportedBy map[*Send]*Fault // the stop among whose reported losses a message is counted
 	*History
 	found     []Violation
 	byID      map[string]*Send

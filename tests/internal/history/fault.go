@@ -25,8 +25,8 @@ type Fault struct {
 	// LosesTail marks a fault that takes a site away before its last changes were replicated.
 	LosesTail   bool
 	StopsBroker bool
-	// DrainFailed marks a stop that has reported unconfirmed messages at its time limit.
-	DrainFailed bool
+	// ReportedLost is the number of messages that an orderly stop has logged as lost.
+	ReportedLost int
 	// Behind has the edge routers with an uplink to a router that is silent. They hear nothing until they have changed to another.
 	Behind []string
 

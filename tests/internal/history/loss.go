@@ -138,10 +138,7 @@ func (c *checker) presettledLoss(s *Send) (kind Kind, owed, explained bool) {
 			waited = max(waited, c.worksFrom(on, f.Start)-f.Start)
 		}
 	}
-	reported := slices.ContainsFunc(causes, func(f *Fault) bool {
-		return f.DrainFailed && f.has(RouterLost, on) && len(c.faultsBetween(f.Start, f.Struck)) > 1
-	})
-	if waited >= sendPatience || reported {
+	if (waited >= sendPatience && !onlyAStopExplains(s, causes)) || c.isReportedLost(s, causes) {
 		return "", false, true
 	}
 	return PlannedPresettledLoss, allOrderly(causes), len(causes) > 0
