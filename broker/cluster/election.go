@@ -193,3 +193,10 @@ func (m *Member) noteDeposition() (needsNode bool) {
 func (m *Member) hasOutdatedLease() bool {
 	return m.elections.lease > m.leaderTimeout() && m.Status().State == Ready
 }
+
+// isRejoining reports whether this member has restarted its Raft node for an outdated lease so
+// recently that the old node would still have waited for the leader's next heartbeat.
+func (m *Member) isRejoining() bool {
+	deadline := m.rejoinsBy.Load()
+	return deadline != nil && time.Now().Before(*deadline)
+}

@@ -34,6 +34,7 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 			leads = node.State() == raft.Leader
 		case <-promote.C:
 			if m.hasOutdatedLease() {
+				m.rejoinsBy.Store(new(time.Now().Add(m.elections.lease)))
 				return restartNode(), true
 			}
 			if ledTerm == 0 {

@@ -98,6 +98,7 @@ type Member struct {
 	compaction   compactionTurn
 	clock        *clock.Median
 	depositions  depositions
+	rejoinsBy    atomic.Pointer[time.Time] // see isRejoining
 	keptState    keptState
 	syncTimes    latency.Meter // durations of the Raft log's syncs
 	commitTimes  latency.Meter // durations from Term.Apply to its result

@@ -99,7 +99,7 @@ func (m *Member) rememberStatuses(answers []*Status) {
 	for _, was := range m.peerStatuses {
 		if !slices.ContainsFunc(answers, func(s *Status) bool { return s.Member == was.Member }) {
 			gone := *was
-			gone.State, gone.Why = Silent, ""
+			gone.State, gone.Why, gone.Rejoining = Silent, "", false
 			answers = append(answers, &gone)
 		}
 	}

@@ -31,7 +31,7 @@ func judge(name string, self Status, others []Status, worksElsewhere bool, raise
 		raise(problem.NoLeader.New(problem.Critical, subject, "The cluster %s has no leader, so its queues are unavailable: %s", name, self.Why))
 	}
 	for _, s := range append(others, self) {
-		if !s.inService() || s.Why != "" {
+		if (!s.inService() || s.Why != "") && !s.Rejoining {
 			raise(problem.MemberDown.New(problem.Warning, subject+" "+s.Member+" "+s.State, "Member %s of the cluster %s is %s: %s",
 				s.Member, name, s.State, cmp.Or(s.Why, "it does not answer")))
 		}

@@ -67,6 +67,7 @@ type Status struct {
 	Deposed    int            `json:",omitempty"` // how often it has lately lost the leadership without handing it over
 	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
 	Willing    bool           `json:",omitempty"` // its router would take over from a slow or unconfigured leader; unlike Spread.Takes, also with only one cluster
+	Rejoining  bool           `json:",omitempty"` // it has just restarted its Raft node to lower the election timeout, and awaits the leader's next heartbeat
 	// Holds is the id of the broker run (epoch) whose in-memory state, such as temporary queues, it
 	// still has; 0 = none. A new leader may hand the leadership back to it; see keptState.
 	Holds uint64 `json:",omitempty"`
@@ -165,6 +166,7 @@ func (m *Member) Status() Status {
 	if !s.inService() {
 		m.peerErrors.addToStatus(&s)
 	}
+	s.Rejoining = !s.inService() && failed == nil && m.isRejoining()
 	if failed != nil {
 		s.State, s.Why = Failed, failed.Error()
 	}

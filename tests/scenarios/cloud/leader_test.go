@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/internal/problem"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
@@ -114,6 +115,31 @@ func TestElectionsBackOffWhilePausesRecur(t *testing.T) {
 		began := time.Now()
 		c.FailOver()
 		expectBetween(t, "a failover after the back-off", time.Since(began), 0, 3*time.Second)
+	})
+}
+
+// A former leader restarts its Raft node when the back-off ends, and knows no leader until the next heartbeat (QUEUE 13.4).
+func TestEndOfBackOffIsNoProblem(t *testing.T) {
+	t.Parallel()
+	Simulate(t, ms, func(t *Simulation) {
+		c, _ := StartClusterAndAccess(t, QueueSection("q"))
+		for range 4 {
+			heal := c.Separate(t)
+			time.Sleep(1200 * ms)
+			heal()
+			time.Sleep(8 * time.Second)
+		}
+		c.TransferFrom(c.AwaitLeader())
+		time.Sleep(4 * time.Minute)
+		for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * ms) {
+			for _, r := range c.Members {
+				r.Process.(*SimProcess).Cluster("broker").DetectProblems(true, func(p problem.Problem) {
+					if p.Kind != problem.Elections {
+						t.Fatalf("router %s lists %s: %s", r.ID, p.Kind, p.Text)
+					}
+				})
+			}
+		}
 	})
 }
 
