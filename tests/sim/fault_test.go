@@ -237,7 +237,31 @@ func switchSites(r *run, _ *node, f *history.Fault) func() {
 	if _, err := standby.running.Load().Broker("broker").Promote("bridge", false); err != nil {
 		f.Where += fmt.Sprintf(" (%v)", err)
 	}
+	r.switching = &switchover{f, standby}
 	return Nothing
+}
+
+// A switchover is a promotion that waits for the first site's handover.
+type switchover struct {
+	fault   *history.Fault
+	standby *node
+}
+
+// followSwitchover makes a switchover last until its handover is complete, if another fault may have delayed that. The standby site repeats
+// its request when it reaches the first site again, and open transactions roll back only then.
+func (r *run) followSwitchover() {
+	s := r.switching
+	if s == nil {
+		return
+	}
+	isPromoting := func(q broker.QueueInfo) bool { return q.Replica == broker.ReplicaPromoting }
+	if p := s.standby.running.Load(); p == nil || slices.ContainsFunc(p.Broker("broker").Queues(), isPromoting) {
+		return
+	}
+	r.switching = nil
+	if slices.ContainsFunc(r.history.Faults(), func(f *history.Fault) bool { return f != s.fault && f.End > s.fault.Start }) {
+		s.fault.End = r.history.Now()
+	}
 }
 
 // loseSite kills a healthy site and promotes the other. The first site returns when the fault ends.

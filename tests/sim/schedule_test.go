@@ -26,6 +26,7 @@ type faultState struct {
 	harmless     *damage      // likewise; the latest fault, if that is a slow link which has met no other
 	peers        []*node      // the routers with a consumer of a plain address
 	sitesChanged bool         // a promotion was requested; it belongs to that goroutine too
+	switching    *switchover  // likewise; the switchover whose handover is not complete, or nil
 	congested    atomic.Int64 // the number of slow links
 	paddedAt     atomic.Int64 // the history.Time of the latest large message, apart from those of bulk senders
 	active       atomic.Int64
@@ -142,6 +143,7 @@ func (r *run) wait(d time.Duration) {
 	for ; d > 0; d -= step {
 		time.Sleep(min(d, step))
 		r.assess()
+		r.followSwitchover()
 	}
 	r.checkInvariants()
 }
