@@ -204,3 +204,29 @@ func TestOnlySendersToABusyPlainAddressKeepWaiting(t *testing.T) {
 		}
 	}
 }
+
+// A message that waited in its library at the commit may still have been part of it.
+func TestLossOfAnOvertakenMessage(t *testing.T) {
+	for name, tt := range map[string]struct {
+		durable, isStored bool
+		effect            Effect
+		want              Kind
+	}{
+		"durable subscription":                       {true, false, MemoryLost, CommitOvertakes},
+		"durable subscription, stored for another":   {true, true, MemoryLost, AcceptedLost},
+		"non-durable subscription":                   {false, false, 0, CommitOvertakes},
+		"non-durable subscription, stored elsewhere": {false, true, 0, SubscriberGap},
+		"non-durable subscription, memory lost":      {false, false, MemoryLost, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			reader := Reader{Router: "here", Emptied: true, Durable: tt.durable}
+			expectViolation(t, Destination{Kind: Topic, Brokers: []string{"B"}}, reader, func(s *script) {
+				m := s.send(Unknown, in(s.transaction(Committed)), func(m *Send) { m.Overtaken = true })
+				if tt.isStored {
+					s.receive(m, func(r *Receipt) { r.From = s.AddReader(&Reader{Name: "other", Of: s.to}) })
+				}
+				s.fault(Fault{Effects: on("here", tt.effect)})
+			}, tt.want)
+		})
+	}
+}

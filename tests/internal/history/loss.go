@@ -42,7 +42,7 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 			to = max(to, c.lostBy(s, receipts))
 		}
 		volatile, until := kind == SubscriberGap || kind == TemporaryEmptied, to
-		if kind == PlannedPresettledLoss { // it may have been stored, and then lost as an accepted message would be
+		if kind == PlannedPresettledLoss || s.Overtaken { // it may have been stored, and then lost as an accepted message would be
 			volatile, until = r.Of.Kind == Temporary || (r.Of.Kind == Topic && !r.Durable), c.lostBy(s, receipts)
 		}
 		if volatile && c.mayLoseVolatile(r, from, until) {
@@ -90,7 +90,7 @@ func (c *checker) lossKind(r *Reader, s *Send, backed Time) (kind Kind, owed boo
 		return AcceptedLost, s.confirmed()
 	case !s.confirmed() && !partial && !unaccepted && !presettled:
 		return "", false
-	case s.Overtaken:
+	case s.Overtaken && len(c.receiptOf[s]) == 0: // a message that another reader got was part of the commit
 		return c.overtakingKind(s.Txn), true
 	case s.result() == Released && c.missedCreation(s), s.result() == Modified && c.cutOffSinceCreation(s):
 		return "", false
