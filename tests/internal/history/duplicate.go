@@ -39,13 +39,22 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 			continue
 		case !c.wasCutOff(from, to, before, r):
 			kind = NeedlessDuplicate
-		case c.onlyStopped(before, from, to):
+		case c.onlyStopped(firstToArrive(before, r), from, to):
 			kind = StopRepeats
 		default:
 			continue
 		}
 		c.add(kind, from, to, s.ID, s)
 	}
+}
+
+// firstToArrive returns the receipt whose consumer held the message when the broker took it back. That consumer may process it last, from
+// its prefetch.
+func firstToArrive(a, b *Receipt) *Receipt {
+	if b.Arrived < a.Arrived {
+		return b
+	}
+	return a
 }
 
 // mayBeFirst reports whether r may be the first delivery of its message, although a marked one was processed before it. It has then waited

@@ -2,6 +2,7 @@ package history
 
 import (
 	"cmp"
+	"fmt"
 	"testing"
 	"time"
 )
@@ -228,5 +229,30 @@ func TestLossOfAnOvertakenMessage(t *testing.T) {
 				s.fault(Fault{Effects: on("here", tt.effect)})
 			}, tt.want)
 		})
+	}
+}
+
+// A stop ends one consumer, and cuts another off that is behind the stopped router. Only the stopped router's own consumer must be spared
+// a repeat, whichever of them processes the message first.
+func TestStopRepeatsOnlyTheMessagesOfItsOwnConsumers(t *testing.T) {
+	for holder, want := range map[string]Kind{"here": StopRepeats, "behind": ""} {
+		for _, isPrefetched := range []bool{false, true} {
+			t.Run(fmt.Sprint(holder, "/", isPrefetched), func(t *testing.T) {
+				expectViolation(t, Destination{Brokers: []string{"B"}}, Reader{Emptied: true}, func(s *script) {
+					m, arrived := s.send(Accepted), s.Now()
+					first := func() { s.receive(m, func(r *Receipt) { r.Router, r.Consumer, r.Arrived = holder, "first", arrived }) }
+					if !isPrefetched {
+						first()
+					}
+					s.fault(Fault{Orderly: true, Effects: map[Path]Effect{
+						{"here", "B"}: Interrupted | CutOff | RouterLost, {"behind", "B"}: Interrupted | CutOff,
+					}})
+					s.receive(m, marked)
+					if isPrefetched {
+						first()
+					}
+				}, want)
+			})
+		}
 	}
 }
