@@ -22,7 +22,8 @@ import (
 const bytesAhead = 36 << 10
 
 // narrow leaves one of a router's links 128 to 1,000 kbit/s and a round trip of up to 600 ms more. The bulk senders then try to fill it.
-func (r *run) narrow(n *node, f *history.Fault) (link [2]*node, bytesPerSecond int, end func()) {
+// fullDirections is the number of its directions that they and other senders can fill at once. A round trip waits in each of those.
+func (r *run) narrow(n *node, f *history.Fault, fullDirections int) (link [2]*node, bytesPerSecond int, end func()) {
 	for r.history.Now() < history.Time(r.paddedAt.Load())+2*time.Second { // its sender would be no quiet client
 		time.Sleep(time.Second)
 	}
@@ -32,7 +33,7 @@ func (r *run) narrow(n *node, f *history.Fault) (link [2]*node, bytesPerSecond i
 	paths := simnet.Between(link[0].ID, link[1].ID)
 	endLimit, endDelay := r.Network.Limit(paths, bytesPerSecond), r.Network.Delay(paths, trip/2)
 	f.Where += fmt.Sprintf(" to %d kbit/s and %v", kbits, trip)
-	f.BusyTrip = trip + bytesAhead*time.Second/time.Duration(bytesPerSecond)
+	f.BusyTrip = trip + time.Duration(fullDirections)*bytesAhead*time.Second/time.Duration(bytesPerSecond)
 
 	d := damage{fault: f, link: link}
 	f.Slows = r.pathsThrough(d)
@@ -51,13 +52,13 @@ func (r *run) narrow(n *node, f *history.Fault) (link [2]*node, bytesPerSecond i
 }
 
 func slowLink(r *run, n *node, f *history.Fault) func() {
-	_, _, end := r.narrow(n, f)
+	_, _, end := r.narrow(n, f, min(len(r.brokers), 2)) // bulk crosses the link towards each broker, and between replicas
 	return end
 }
 
 // shareLink adds two floods to a slow link, and checks that they get equal shares, and no less than the bulk senders and the rest leave.
 func shareLink(r *run, n *node, f *history.Fault) func() {
-	link, rate, end := r.narrow(n, f)
+	link, rate, end := r.narrow(n, f, 2) // the floods may run against the bulk
 	r.compareFloods(link, rate, f)
 	return end
 }
@@ -65,14 +66,18 @@ func shareLink(r *run, n *node, f *history.Fault) func() {
 // floodSizes are the sizes of the two floods' messages.
 var floodSizes = [2]int{2000, 6000}
 
-// windowRate returns the bytes a second that a configured linkCapacity is sure to let a flood send over a slow link: one window in the
-// longest round trip of its three connections. The default window follows the path (RT E46a), and sets no such limit.
+// windowRate returns the bytes a second that a configured linkCapacity and maxSessionFrames are sure to let a flood send over a slow link:
+// one window in the longest round trip of its three connections. The default windows set no such limit (RT E9, E46a).
 func (r *run) windowRate(size int, f *history.Fault) int {
-	if r.linkCapacity == 0 {
-		return math.MaxInt
+	trip := (f.BusyTrip + 2*3*r.latency).Seconds()
+	rate := math.MaxInt
+	if r.linkCapacity > 0 {
+		rate = int(float64(r.linkCapacity*size) / trip)
 	}
-	trip := f.BusyTrip + 2*3*r.latency
-	return int(float64(r.linkCapacity*size) / trip.Seconds())
+	if frames := r.history.SessionFrames; frames > 0 { // the floods share a session, and a frame holds at least the smaller message
+		rate = min(rate, int(float64(frames*floodSizes[0]/len(floodSizes))/trip))
+	}
+	return rate
 }
 
 // compareFloods floods a link from one end, and reports unequal shares of its rate. It judges nothing at an uplink that stands by,

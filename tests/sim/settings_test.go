@@ -16,7 +16,7 @@ var variations = []struct {
 	apply func(*run)
 }{
 	{"small frames", setting("maxFrameSize: 2048", "listener", "connector")},
-	{"small sessions", setting("maxSessionFrames: 16", "listener", "connector")},
+	{"small sessions", (*run).limitSessions},
 	{"small link capacity", (*run).limitLinkCapacity},
 	{"priorities", setting("priorities: 10", "queue", "queueTemplate")},
 	{"duplicate detection", setting("duplicateWindow: 100", "queue", "queueTemplate")},
@@ -64,6 +64,11 @@ func setting(line string, kinds ...string) func(*run) {
 			}
 		}
 	}
+}
+
+func (r *run) limitSessions() {
+	r.history.SessionFrames = 16
+	setting(fmt.Sprint("maxSessionFrames: ", r.history.SessionFrames), "listener", "connector")(r)
 }
 
 func (r *run) limitLinkCapacity() {

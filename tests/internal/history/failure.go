@@ -11,7 +11,7 @@ import (
 func (c *checker) checkOutcome(s *Send) {
 	if (s.Result == InDoubt || s.Result == Rejected) && !c.mayReject(s) {
 		c.add(NeedlessRejection, s.Sent, s.Answered, s.ID, s)
-	} else if from := s.Sent - s.Blocked; c.stalled(s.route(), from, s.Sent) || c.stalled(s.route(), s.Sent, s.Answered) {
+	} else if from := s.Sent - s.Blocked; c.stalled(s.route(), from, s.Sent) || c.stalled(s.route(), c.inWindowFrom(s), s.Answered) {
 		c.add(c.stallKind(), from, s.settled(), s.ID, s)
 	}
 }

@@ -20,6 +20,7 @@ type History struct {
 	SeveralBrokers bool // a temporary queue can move to another broker
 	Flooded        bool // other clients fill the routers' memory and the links between them
 	Clustered      bool // the crash of a broker repeats no message of a durable queue or subscription
+	SessionFrames  int  // the window of each session, if the operator has configured one
 
 	mu          sync.Mutex
 	sends       []*Send

@@ -32,6 +32,19 @@ func (c *checker) stalled(on route, from, to Time) bool {
 	return to > c.dueAfter(routes, lastCause)
 }
 
+// inWindowFrom returns when a configured session window had room for a message. The window is full while as many earlier messages of its
+// sender have no outcome.
+func (c *checker) inWindowFrom(s *Send) Time {
+	if c.SessionFrames == 0 || s.Answered-s.Sent <= stallLimit {
+		return s.Sent
+	}
+	ahead := slices.DeleteFunc(slices.Clone(c.sendsTo[s.To]), func(o *Send) bool { return o.Producer != s.Producer || o.order >= s.order })
+	if len(ahead) < c.SessionFrames {
+		return s.Sent
+	}
+	return max(s.Sent, ahead[len(ahead)-c.SessionFrames].Answered)
+}
+
 // routesBehind returns a sender's route, and those of the other clients on which its wait depends: the creator of a temporary queue, whose
 // router restores that queue, and the consumers of a queue that pauses.
 func (c *checker) routesBehind(on route) []route {

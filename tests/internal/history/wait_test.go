@@ -2,6 +2,7 @@ package history
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -181,6 +182,22 @@ func TestRollbackOfACommitAheadOfItsMessage(t *testing.T) {
 				x.MayBuffer, x.Reason, x.Ended = true, tt.reason, tt.held
 				s.send(Unknown, in(x)).Overtaken = true
 			}, tt.want)
+		})
+	}
+}
+
+// Four messages are sent at once, and get their outcomes 4 s apart.
+func TestOnlyAFullSessionWindowExcusesAWait(t *testing.T) {
+	for frames, want := range map[int]int{0: 3, 1: 0, 2: 3, 16: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			h, to := New(), &Destination{}
+			h.SessionFrames = frames
+			for i := range 4 {
+				h.AddSend(&Send{To: to, Producer: "producer", Router: "here", Result: Accepted, Answered: time.Duration(i+1) * 4 * time.Second})
+			}
+			if got := h.Check(); len(got) != want {
+				t.Errorf("a window of %d frames gives the violations %v, want %d", frames, got, want)
+			}
 		})
 	}
 }
