@@ -77,6 +77,7 @@ func (r *run) limitLinkCapacity() {
 }
 
 func (r *run) limitMemory() {
+	r.hasLittleMemory = true
 	setting("maxMemory: 16M", "broker")(r)
 	for _, n := range r.nodes {
 		n.Settings = Attributes{"messageMemory": "16M"}

@@ -122,7 +122,8 @@ type run struct {
 	faultless bool
 	lasting   bool // see injectLastingFaults
 
-	linkCapacity int // of all listeners and connectors; 0 = the default
+	linkCapacity    int // of all listeners and connectors; 0 = the default
+	hasLittleMemory bool
 
 	apps                         []*app
 	sending, forwarding, reading stage
