@@ -276,7 +276,8 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 // presettled messages. It spares routed links, control links, links that are sending and links
 // whose [backlog] is small. If the connection then still holds more than its share, its stopped
 // streams to another router are ended. If that is not enough, for example because of partial messages,
-// the connection is closed, unless its peer is an embedded broker.
+// the connection is closed, unless its peer is an embedded broker. The partial messages of an
+// unrestricted router do not count for that.
 func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
@@ -322,6 +323,9 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b.finish()
 	if n > 0 {
 		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.opts.ID, n, kept>>20, noMemory)
+	}
+	if c.interleavesClients() { // on a slow link, these messages arrive for longer than the checks wait
+		spared += c.inPartials.Load()
 	}
 	kept = c.account.Used.Load() - spared
 	if kept > r.budget.Share() && c.opts.Broker == "" {

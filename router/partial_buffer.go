@@ -168,6 +168,7 @@ func appendPieces(b, p []byte) []byte {
 func (cr *connReader) chargeBuffer(p *partialDelivery) {
 	if n := cap(p.buf) - p.charged; p.isLarge {
 		cr.account.Charge(n)
+		cr.inPartials.Add(int64(n))
 	} else {
 		cr.chargePartialBytes(n)
 	}
@@ -177,6 +178,7 @@ func (cr *connReader) chargeBuffer(p *partialDelivery) {
 func (cr *connReader) chargePartialBytes(n int) {
 	cr.partialBytes += n
 	cr.account.Charge(n)
+	cr.inPartials.Add(int64(n))
 }
 
 // canChargePartial reports whether the connection may hold n more bytes of incomplete messages. A
@@ -189,11 +191,15 @@ func (cr *connReader) chargePartialBytes(n int) {
 // which other clients have caused, and copies for queues, which have limits of their own.
 func (cr *connReader) canChargePartial(p *partialDelivery, n int) bool {
 	used := int64(p.charged)
-	if !cr.opts.Role.OfRouters() || cr.sponsor() != "" {
+	if !cr.interleavesClients() {
 		used = int64(cr.partialBytes)
 	}
 	return p.in.fromQueue || (cr.account.FitsPart(used, n) && used+int64(n) <= cr.r.partialLimit(p))
 }
+
+// interleavesClients reports whether the peer is a router whose incomplete messages are each judged
+// alone, because they belong to different clients.
+func (c *Conn) interleavesClients() bool { return c.opts.Role.OfRouters() && c.sponsor() == "" }
 
 // freePartial frees p's buffer and its charge.
 func (cr *connReader) freePartial(p *partialDelivery) {
