@@ -43,7 +43,7 @@ func addExpiringBacklog(r *run) {
 // addBulk adds a sender at each router that sends large messages while a link is slow.
 func addBulk(r *run) {
 	queue := r.declare(r.place(false), history.Queue, "bulk", Attributes{"maxSize": 1 << 30}) // a long outage would fill the default size
-	queue.Bulk = true
+	queue.Bulk, r.bulk = true, queue
 	for _, n := range r.nodes {
 		r.addApp("bulk-sender-"+n.ID, &r.sending, func(a *app) {
 			a.repeat(5*time.Second, func() {

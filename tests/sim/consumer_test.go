@@ -40,7 +40,7 @@ func (a *app) chooseConsumption() consumption {
 // recordReceipt records that the application starts to process a delivery.
 func (a *app) recordReceipt(from *history.Reader, d *Delivery) *history.Receipt {
 	id, rest, _ := strings.Cut(d.Body(), " ")
-	if rest != "" && rest != padding {
+	if rest != "" && rest != padding && rest != shortPadding {
 		a.report(history.ForeignMessage, a.history.Now(), "the body of %s is damaged", id)
 	}
 	_, direct := d.Message.DeliveryAnnotations.Get(hopMarker)

@@ -19,8 +19,8 @@ import (
 // hopMarker is a delivery annotation of every message. Routers pass it on and brokers remove it, so it shows a bypass.
 const hopMarker = amqp.Symbol("x-opt-not-stored")
 
-// padding makes a message large enough to be streamed.
-var padding = LargeBody(150 << 10)
+// padding makes a message large enough to be streamed. shortPadding makes it large, but not that large.
+var padding, shortPadding = LargeBody(150 << 10), LargeBody(100 << 10)
 
 // compose records a send and returns its message.
 func (a *app) compose(s *history.Send) *amqp.Message {

@@ -10,6 +10,8 @@ import (
 	. "qdrouter/tests/internal/testbed"
 )
 
+const tenMegabits = "10 Mbit/s"
+
 // variations is the table of settings that must change nothing that the history checks. A new setting is a new row.
 var variations = []struct {
 	name  string
@@ -24,7 +26,7 @@ var variations = []struct {
 	{"policy", vhostPolicy(AnyAddress)},
 	{"rate limits", vhostPolicy(AnyAddress + `, "maxMessagesPerSecond": 500, "maxAttachesPerSecond": 200`)},
 	{"broker listeners", (*run).useBrokerListeners},
-	{"10 Mbit/s", func(r *run) { r.Network.Limit(func(string, string) bool { return true }, 10_000_000/8) }},
+	{tenMegabits, func(r *run) { r.Network.Limit(func(string, string) bool { return true }, 10_000_000/8) }},
 }
 
 // varySettings applies a few variations to two thirds of the runs.

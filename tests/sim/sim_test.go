@@ -30,7 +30,12 @@ const fixedSeeds = 42
 // applications and the faults. It does not fix the order of goroutines, so two runs of one seed differ in detail.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	forEachSeed(t, fixedSeeds, func(t *testing.T, seed uint64) { simulateSeed(t, seed, "", (*run).varySettings) })
+	forEachSeed(t, fixedSeeds, func(t *testing.T, seed uint64) {
+		simulateSeed(t, seed, "", func(r *run) {
+			r.varySettings()
+			r.mayAddHastySender()
+		})
+	})
 }
 
 // forEachSeed runs a test with the seeds that the flags select, or else with those from 1 to fixed. Under -short it runs an eighth of those.
@@ -128,13 +133,14 @@ type run struct {
 	apps                         []*app
 	sending, forwarding, reading stage
 	workloads, variations        []string
-	preparations                 []func() // run before the network starts
-	warmUps                      []func() // run when it has converged, before the first fault
-	conclusions                  []func() // run when the applications of the three stages have ended
-	destinations                 []string // as the applications write them
-	queues                       []string // the workloads' queues, which must be empty in the end
-	temporaries                  sync.Map // the replyQueue of each reply address
-	unsubscribed                 sync.Map // by name, when each subscription that was unsubscribed had been confirmed
+	preparations                 []func()             // run before the network starts
+	warmUps                      []func()             // run when it has converged, before the first fault
+	conclusions                  []func()             // run when the applications of the three stages have ended
+	destinations                 []string             // as the applications write them
+	queues                       []string             // the workloads' queues, which must be empty in the end
+	bulk                         *history.Destination // the queue of the bulk senders
+	temporaries                  sync.Map             // the replyQueue of each reply address
+	unsubscribed                 sync.Map             // by name, when each subscription that was unsubscribed had been confirmed
 }
 
 // populate adds workloads to the run's layout.

@@ -130,15 +130,32 @@ func (d *Delivery) Finish() {
 
 // SendUpTo sends the payload up to an offset.
 func (d *Delivery) SendUpTo(end int) {
-	l := d.Link
-	l.T.Helper()
-	const overhead = 200 // frame header and transfer performative
-	room := int(min(l.Conn.PeerOpen.MaxFrameSize.Or(MaxFrameSize), MaxFrameSize)) - overhead
+	d.Link.T.Helper()
 	for d.Offset < end {
-		next := min(end, d.Offset+room)
+		next := min(end, d.frameEnd())
 		d.WriteTransfer(&amqp.Transfer{More: next < len(d.Payload)}, d.Payload[d.Offset:next])
 		d.Offset = next
 	}
+}
+
+// TryFinish queues the rest of the payload as far as the link credit and the session window allow, and reports whether that is all of it.
+// The caller holds the lock.
+func (d *Delivery) TryFinish() bool {
+	for d.Offset < len(d.Payload) {
+		next := d.frameEnd()
+		if !d.TryWriteTransfer(&amqp.Transfer{More: next < len(d.Payload)}, d.Payload[d.Offset:next]) {
+			return false
+		}
+		d.Offset = next
+	}
+	return true
+}
+
+// frameEnd returns the offset up to which the next frame can carry the payload.
+func (d *Delivery) frameEnd() int {
+	const overhead = 200 // frame header and transfer performative
+	room := int(min(d.Link.Conn.PeerOpen.MaxFrameSize.Or(MaxFrameSize), MaxFrameSize)) - overhead
+	return min(len(d.Payload), d.Offset+room)
 }
 
 // Abort aborts a delivery that was sent in part.
