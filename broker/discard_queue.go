@@ -157,7 +157,7 @@ func (n *node) limitSentTTL(k *core, m *queue.Message) {
 // arrives, and even before the source queue exists. creator has the same meaning as in findOrCreate.
 func (k *core) createFromTemplate(t *Template, name string, creator *quota.Account) (*node, *amqp.Error) {
 	switch source := k.deadLetterSource(name); {
-	case source != nil && source.role == queue.Live && source.handoverDeadline == 0:
+	case source != nil && source.mayCreateDeadLetterQueue():
 		return source.createDeadLetterQueue(k)
 	case t.Definition.Topic.Enabled && (source != nil || strings.Contains(name, queuelink.DeadLetterMark)): // a topic with this name would block the dead letters
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
@@ -171,6 +171,23 @@ func (k *core) createFromTemplate(t *Template, name string, creator *quota.Accou
 		}
 	}
 	return k.createOnDemand(&d, t, creator)
+}
+
+// findSource is findOrCreate for a consumer that is connected to the broker itself. It also creates a default dead-letter
+// queue. A consumer behind a router waits for the first dead letter at a plain address, but this one would be refused.
+func (k *core) findSource(name address.Name, creator *quota.Account) (*node, *amqp.Error) {
+	n, e := k.findOrCreate(name, creator)
+	if e != nil && e.Condition == amqp.ErrCondNotFound {
+		if source := k.deadLetterSource(name.String()); source != nil && source.mayCreateDeadLetterQueue() {
+			return source.createDeadLetterQueue(k)
+		}
+	}
+	return n, e
+}
+
+// mayCreateDeadLetterQueue reports whether the queue is live at this site, and is not being handed over.
+func (n *node) mayCreateDeadLetterQueue() bool {
+	return n.role == queue.Live && n.handoverDeadline == 0
 }
 
 // createDeadLetterQueue creates the default dead-letter queue of n, and charges it to the user who is charged

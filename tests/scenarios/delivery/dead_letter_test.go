@@ -63,6 +63,24 @@ func TestRejectedMessageSurvivesInTheDefaultDeadLetterQueue(t *testing.T) {
 	}
 }
 
+func TestConsumerAtABrokerListenerMayPrecedeTheFirstDeadLetter(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), QueueSection("q"))
+		port := r.Listen(Attributes{"role": "broker"})
+		Start(r)
+		s := Dial(t, port).Session()
+		if !s.Receiver("missing.dead").Refused() {
+			t.Error("a receiver has created the dead-letter queue of a queue that does not exist")
+		}
+		l := s.Receiver("q.dead")
+		l.ExpectAttached()
+		r.Publish("q", "m")
+		rejectNext(t, r, "q", "m")
+		l.Fetch("m")
+	})
+}
+
 func TestConsumerMayPrecedeTheFirstDeadLetter(t *testing.T) {
 	t.Parallel()
 	for name, template := range map[string]string{"plain address": "", "template": Section("queueTemplate", Attributes{"prefix": "*", "durable": false})} {
