@@ -63,10 +63,10 @@ func (lc *lockedConn) returnCredit(in *inLink, n uint32) {
 // need not wait for a round trip after each.
 const minLargeCredit = 4
 
-// limitByBytes returns how much of the due credit a sender may get now (RT E46c). While earlier messages of
-// a client's sender are in flight, its unused credit is renewed only up to windowBytes. The router can then
+// limitByBytes returns how much of the due credit a sender may get now (RT E46c). While presettled messages
+// of a client's sender wait for their consumers, its unused credit is renewed only up to windowBytes. The router can then
 // stop the sender without a pause, and the bytes in its socket stay within the CPU caches. The rest of the
-// credit follows as messages arrive (noteArrivals), and all of it when none is in flight.
+// credit follows as messages arrive (noteArrivals), and all of it when none waits.
 func (in *inLink) limitByBytes(due uint32) uint32 {
 	if !in.isLimitedByBytes() {
 		return due
@@ -75,11 +75,12 @@ func (in *inLink) limitByBytes(due uint32) uint32 {
 	return min(due, most-min(most, in.amqp.CreditOut()))
 }
 
-// isLimitedByBytes reports whether a client's sender has messages in flight, and its whole credit would
-// exceed windowBytes.
+// isLimitedByBytes reports whether a client's sender has presettled messages that hold credit, and its whole credit
+// would exceed windowBytes. Unsettled messages do not count: their consumer may settle none until more have arrived,
+// while the sender waits for the credit for a whole batch.
 func (in *inLink) isLimitedByBytes() bool {
 	isLarge := in.window.BytesOf(int(in.capacity)) > windowBytes
-	return isLarge && in.conn.opts.Role == RoleNormal && in.held() > 0
+	return isLarge && in.conn.opts.Role == RoleNormal && in.held() > in.pending()+in.unrouted()
 }
 
 // payCredit grants the sender n credit, and deducts it from the credit that the router owes the

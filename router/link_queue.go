@@ -42,6 +42,7 @@ type queuedDelivery struct {
 	enlisted     *enlistment        // the transaction in which the delivery is enlisted, on a routed link
 	command      *queuelink.Request // a declare or discharge on a routed link to a coordinator; otherwise nil
 	step         *orderStep         // the delivery's place in its sender's order across links, or nil
+	isSpared     bool               // the presettled delivery has returned its credit, but is dropped only when the link sheds
 	senderNumber senderNumber       // 0 unless the link leads to a router
 	// flow, address, place and priority are for fair queueing, on a connection to a router.
 	flow      flowKey
@@ -60,6 +61,9 @@ type queuedDelivery struct {
 	old       bool // queued for long enough to count as stuck; counted in linkQueue.oldCount
 	gap       bool // removed from the queue; all other fields are zero
 }
+
+// isDroppable reports whether an overload may drop the delivery.
+func (it *queuedDelivery) isDroppable() bool { return !it.holdsCredit() && !it.isSpared }
 
 // holdsCredit reports whether the queued delivery still uses one of its sender's credits, and so
 // applies backpressure: it is unsettled, or returns its credit when it is sent.

@@ -7,17 +7,15 @@ import (
 )
 
 // While memory is short, a client's large backlog is slowed either by its session window or by a pause
-// of its reader (RT F63). The window acts earlier, and hides none of the client's outcomes, but a closing
+// of its reader (RT F63). The window hides none of the client's outcomes, but a closing
 // client discards the messages that wait for it. The sender of a presettled message would never learn of
 // that loss. So the router leaves a presettled message to the pause if a pause can stop it, and the
 // message is then "covered". This file decides which messages are covered.
 
-// takeUncovered reports whether the current read had a message of the session that is not covered, so that its
-// window may close. It resets that record for the next read.
-func (cr *connReader) takeUncovered(s *session) bool {
-	isUncovered := s.streams.isUncovered
-	s.streams.isUncovered = false
-	return isUncovered || cr.opts.Role != RoleNormal || s.routed.Load()
+// mayCloseWindow reports whether the current read has had a message of the session that is not covered. Only the
+// reader may call it.
+func (s *session) mayCloseWindow() bool {
+	return s.streams.isUncovered || s.conn.opts.Role != RoleNormal || s.routed.Load()
 }
 
 // coverStreams records the streams among some of the client's transfers that are not covered. addPath must

@@ -17,9 +17,13 @@ type path struct {
 	out   *outLink
 	bytes int
 
-	inFlight int  // how much the bytes add to their sender's flight
-	isLocal  bool // the bytes count against this router's memory if out cannot send them
-	hasWhole bool // some of the bytes belong to a message that is not streamed
+	inFlight      int  // how much the bytes add to their sender's flight
+	isLocal       bool // the bytes count against this router's memory if out cannot send them
+	hasWhole      bool // some of the bytes belong to a message that is not streamed
+	hasPresettled bool // some of the bytes for a queue belong to a presettled message
+	// replacesWindow is set if the bytes are covered (memory_cover.go). The client is then paused as soon as its
+	// session window would close, so that it takes no more of the memory that other clients need.
+	replacesWindow bool
 	// buffer is set if the bytes are to enlarge the buffer of an incomplete message. The message has
 	// no link yet, so out is the link whose backlog is expected to free the memory.
 	buffer *budget.Account
@@ -85,7 +89,18 @@ func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	defer lc.unlock()
 	isBehind := qe.kept.IsHolding() || !lc.account.IsLight(p.bytes)
 	earlier := qe.kept.Len() - int(oneIf(qe.kept.Arriving() != nil)) // the bytes may continue a message, which cannot leave without them
-	return earlier > 0 && isBehind && qe.isMoving(now) && lc.account.PausesOutbox(ahead, p.bytes)
+	isFull := lc.account.PausesOutbox(ahead, p.bytes) || (p.replacesWindow && p.in.sess.resume.outboxes.KeepsTooMuch(&lc.r.budget))
+	return earlier > 0 && isBehind && isFull && (qe.isMoving(now) || lc.mayWaitForStoppedQueue(p))
+}
+
+// mayWaitForStoppedQueue reports whether the client may be paused although the path's queue takes nothing. The
+// presettled messages that were in flight when its window closed would otherwise be dropped. A client with a
+// receiver is exempt, because the queue may be waiting for that client.
+func (lc *lockedConn) mayWaitForStoppedQueue(p *path) (may bool) {
+	if may = p.hasPresettled && p.in.sess.streams.keepsTooMuch; may {
+		lc.forEachLink(func(l *link) { may = may && l.out == nil })
+	}
+	return may
 }
 
 // isMoving reports whether a sender's queue has recently been sent a message by this router or accepted
@@ -122,7 +137,7 @@ func (p *path) hasFullBacklog(ahead int, now int64) bool {
 		return false
 	}
 	lc.noteBacklog(p.out)
-	return account.Pauses(isHeavy, ahead+p.bytes)
+	return account.Pauses(isHeavy, ahead+p.bytes) || (p.replacesWindow && p.in.sess.streams.backlog.Load() > p.in.sess.backlogLimit())
 }
 
 // heldBytes estimates the size of the sender's messages that hold credit. No connection may be

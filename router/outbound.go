@@ -278,11 +278,14 @@ func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 			b.releaseHold(it.creditTo)
 			it.creditTo = creditHold{}
 		}
+		if out.isStalled() {
+			lc.spareAnonymous(out, &it, b)
+		}
 		isRouterTraffic := it.relayed || it.own || lc.opts.Role.OfRouters()
 		if isRouterTraffic && !out.stall.sheds {
 			limit = max(limit, overloadFromRouters)
 		}
-		if it.creditTo.isSet() {
+		if !it.isDroppable() {
 			if !out.stall.watched {
 				lc.watchForStall(out, b.now+stallAfter)
 			}
@@ -349,7 +352,7 @@ func (lc *lockedConn) dropOverload(out *outLink, b *batch) {
 	dropped := lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 		first := head
 		head = false
-		return !first && !it.holdsCredit() && !it.started && (!it.waived || out.slowState() == slowconsumer.Abandoned)
+		return !first && it.isDroppable() && !it.started && (!it.waived || out.slowState() == slowconsumer.Abandoned)
 	})
 	if dropped > 0 {
 		lc.noteSlowConsumer(out, slowDropReason, b.now)

@@ -21,7 +21,11 @@ func TestSenderIsAwaitedOnlyIfItCanSendAndOthersWait(t *testing.T) {
 			}
 		}, nil},
 		{"another behind it", func() { other.send("m") }, slow.in().conn},
-		{"a closed window", slow.in().sess.closeWindow, nil},
+		{"a closed window", func() {
+			defer slow.in().conn.lock().unlock()
+			slow.in().sess.streams.keepsTooMuch = true // the router reopens a window that is closed without a reason
+			slow.in().sess.closeWindow()
+		}, nil},
 	} {
 		step.do()
 		g.run()

@@ -101,12 +101,18 @@ func TestPresettledMessagesDuringAPause(t *testing.T) {
 	}
 }
 
-// The limit of a short pause also applies to messages that are streamed during it, and a drop beyond it is reported (RT F93).
+// The limit of a short pause also applies to multicasts that are streamed during it, and a drop beyond it is reported. The only copy of a
+// message outlasts the pause (RT F93).
 func TestPresettledStreamsDuringAPause(t *testing.T) {
 	testsize.Heavy(t)
-	for sent, fits := range map[int]bool{38: true, 48: false} {
+	for _, c := range []struct {
+		distribution Distribution
+		sent         int
+		fits         bool
+	}{{Multicast, 38, true}, {Multicast, 48, false}, {Balanced, 48, true}} {
+		sent, fits := c.sent, c.fits
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, func(o *Options) { o.MessageMemory = 512 << 20 })
+			g := newRig(t, func(o *Options) { o.MessageMemory = 512 << 20 }, AddressConfig{Prefix: "q", Distribution: c.distribution, Priority: -1})
 			slow := g.peer(nil)
 			r := slow.receiver("q", 1000)
 			slow.w.fullAfter(0)

@@ -226,6 +226,7 @@ func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64)
 			lc.beginShedding(out, b)
 		} else {
 			decision.NextStep = earlierDeadline(decision.NextStep, shedsAt)
+			lc.spareAllAnonymous(out, before, b)
 		}
 	}
 	if !decision.ScanQueue {
@@ -247,6 +248,24 @@ func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64)
 	return roundUpToPoll(out.stall.nextQueueScan)
 }
 
+// spareAnonymous returns the credit of an anonymous client's presettled delivery on a stalled link that does not shed
+// yet, if there is space to keep the delivery. The sender needs that credit for its other addresses.
+func (lc *lockedConn) spareAnonymous(out *outLink, it *queuedDelivery, b *batch) {
+	if in := it.creditTo.in; in != nil && in.anonymous && !in.fromRouter && lc.canQueueMore(out) {
+		b.releaseHold(it.creditTo)
+		it.creditTo, it.isSpared = creditHold{}, true
+	}
+}
+
+// spareAllAnonymous calls spareAnonymous for the queue of a link that was flowing before its latest check.
+func (lc *lockedConn) spareAllAnonymous(out *outLink, before slowconsumer.State, b *batch) {
+	if before == slowconsumer.Flowing {
+		for it := range out.queue.all() {
+			lc.spareAnonymous(out, it, b)
+		}
+	}
+}
+
 // beginShedding returns the credit of the queued presettled deliveries of a stalled link, and drops
 // those that exceed the limits.
 func (lc *lockedConn) beginShedding(out *outLink, b *batch) {
@@ -254,7 +273,7 @@ func (lc *lockedConn) beginShedding(out *outLink, b *batch) {
 	for it := range out.queue.all() {
 		if it.settled {
 			b.releaseHold(it.creditTo)
-			it.creditTo = creditHold{}
+			it.creditTo, it.isSpared = creditHold{}, false
 		}
 	}
 	if lc.isOverloaded(out, int(out.capacity)+1) {
@@ -390,7 +409,8 @@ func (out *outLink) nearsOverload(waitingBytes int) bool {
 }
 
 // releaseUnsent releases the unsent deliveries of a blocked link whose publishers cannot continue,
-// and returns their number. Deliveries from another router wait twice as long, because the state of
+// and returns their number. A closed session window counts only if the session could otherwise reach another
+// consumer. Deliveries from another router wait twice as long, because the state of
 // their publisher is unknown here.
 func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 	return lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
@@ -404,7 +424,8 @@ func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 		case in.conn.opts.Role.OfRouters():
 			return out.stall.othersFlowing || !it.copy.isUnicast() || stood >= 2*abandonAfter
 		}
-		return in.amqp.CreditOut() == 0 || in.sess.streams.closed.Load()
+		hasOtherUse := out.stall.othersFlowing || in.anonymous || in.sess.inLinks.Load() > 1 || !it.copy.isUnicast()
+		return in.amqp.CreditOut() == 0 || (in.sess.streams.closed.Load() && hasOtherUse)
 	})
 }
 
@@ -415,7 +436,7 @@ func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 func (lc *lockedConn) isOverloadedWithoutCredit(out *outLink, most int) bool {
 	n, bytes := out.queue.len(), out.queuedBytes
 	for it := range out.queue.all() {
-		if it.holdsCredit() {
+		if !it.isDroppable() {
 			n, bytes = n-1, bytes-it.bytes()
 		} else if it.relayed || it.own {
 			most = max(most, overloadFromRouters)

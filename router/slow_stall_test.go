@@ -55,6 +55,10 @@ func TestStalledConsumerDoesNotBlockPublishers(t *testing.T) {
 					slow.stall()
 					a.wantCredit(t, 0, false) // the consumer may only be slow
 					slow.later(unwritableAfter)
+					if dist != Multicast {
+						a.wantCredit(t, 0, false) // the only copy of a message outlasts a hesitation
+						slow.stop()
+					}
 					a.wantCredit(t, 250, false)
 					r := g.peer(nil).receiver("q", 1000000)
 					for i := range 1000 {
@@ -103,12 +107,10 @@ func TestStandingUnsettled(t *testing.T) {
 					}
 					g.run()
 					slow.later(abandonAfter)
-					if size < streamThreshold { // else the window of its session is closed
-						wantDispositions(t, all)
-						all = append(all, a.send(string(bytePattern(size))))
-						g.run()
-						slow.later(2 * abandonAfter)
-					}
+					wantDispositions(t, all)
+					all = append(all, a.send(string(bytePattern(size))))
+					g.run()
+					slow.later(2 * abandonAfter)
 					released := 0
 					for _, x := range all {
 						if len(x.dispositions) > 0 {

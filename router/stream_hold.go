@@ -119,7 +119,7 @@ func (lc *lockedConn) passHeld(out *outLink, b *batch) (endsDrain bool) {
 			continue
 		}
 		if !it.isHeldForConsumer() {
-			nearsDrop := !it.holdsCredit() && out.nearsOverload(waitingBytes)
+			nearsDrop := it.isDroppable() && out.nearsOverload(waitingBytes)
 			if it.isArriving() || !(mayPass || nearsDrop) {
 				return endsDrain
 			}

@@ -226,33 +226,115 @@ func TestPresettledBacklogOutlastsAHesitation(t *testing.T) {
 	}
 }
 
-// RT E46c
+// RT F93. One client of a service takes a reply every half second.
+func TestSlowClientDoesNotBlockAnAnonymousReplier(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := startSmallRouter(t)
+		slow, healthy := r.Connect(t).Receiver("slow"), r.Connect(t).Receiver("healthy")
+		consumeSteadily(t, slow, 1, 500*time.Millisecond)
+		service := Reach(r.Connect(t), Anonymous, healthy)
+		service.Address = "slow"
+		if took := timeToSend(service, 600, 100, Presettled); took > 5*time.Second {
+			t.Errorf("the service has waited %v for the slow client", took)
+		}
+		expectArrivals(slow, 600)
+	})
+}
+
+// Above half of the memory, the router would keep no copies of other clients' messages to queues (QUEUE 3.3).
+func TestPresettledUploaderLeavesHalfOfTheMemory(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"images", "queue"} {
+		Simulated(t, address, func(t *Simulation) {
+			r := startSmallRouter(t, Section("queue", Attributes{"name": "queue", "durable": false, "maxSize": "2M"}))
+			sink := r.Connect(t).Receiver(address)
+			consumeSteadily(t, sink, 1, 100*time.Millisecond)
+			timeToSend(r.Connect(t).Sender(Named, address), 60, 500_000, Presettled)
+			time.Sleep(time.Second)
+			if used := memoryUsed(r.Agent(t)); !Matches(used, AtMost(smallMemory/2)) {
+				t.Errorf("the router uses %v bytes of %d", used, smallMemory)
+			}
+			expectArrivals(sink, 60)
+		})
+	}
+}
+
+// Each message is too long for the outbox, and the first ones make memory scarce.
+func TestLongMessagesWaitForADistantQueue(t *testing.T) {
+	t.Parallel()
+	for name, options := range map[string][]SendOption{"unsettled": nil, "presettled": {Presettled}} {
+		Simulated(t, name, func(t *Simulation) {
+			const count = 8
+			n := startChain(t, line{2 * time.Millisecond, 100_000})
+			sink := n.centre.Connect(t).Receiver("queue")
+			sink.AcceptAll()
+			s, m := n.site.Connect(t).Sender(Named, "queue"), Text(LargeBody(2_500_000))
+			for range count {
+				sendPaced(s, m, options...)
+			}
+			expectArrivals(sink, count)
+		})
+	}
+}
+
+// RT E46c. The consumer takes 260 messages, and one more waits for it or is unsettled.
 func TestLaterCreditIsLimitedByBytes(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ size, whileInFlight int }{{1000, 249}, {100_000, 41}, {1_000_000, 4}} {
-		Simulated(t, fmt.Sprint(c.size), func(t *Simulation) {
+	for name, c := range map[string]struct {
+		size, want int
+		options    []SendOption
+	}{
+		"small":     {1000, 249, []SendOption{Presettled}},
+		"medium":    {100_000, 41, []SendOption{Presettled}},
+		"large":     {1_000_000, 4, []SendOption{Presettled}},
+		"unsettled": {100_000, 249, nil},
+	} {
+		Simulated(t, name, func(t *Simulation) {
 			r := Standalone(t)
 			Start(r)
 			sink := r.Connect(t).Receiver("images")
-			sink.Grant(1000)
 			s, m := r.Connect(t).Sender(Named, "images"), Text(LargeBody(c.size))
 			expectCredit := func(want int) {
 				t.Helper()
-				time.Sleep(time.Second)
+				time.Sleep(10 * time.Millisecond)
 				if got := Locked(s.Conn, s.Credit); int(got) != want {
 					t.Errorf("the sender has %d credit, want %d", got, want)
 				}
 			}
-			expectCredit(250)
-			s.Send(m)
-			oldest := sink.Receive(1)
-			for range 260 {
-				s.Send(m)
-				Accept(sink.Receive(1)...)
+			takeOne := func() {
+				sink.Grant(1)
+				if d := sink.Receive(1); c.options == nil {
+					Accept(d...)
+				}
 			}
-			expectCredit(c.whileInFlight)
-			Accept(oldest...)
+			expectCredit(250)
+			s.Send(m, c.options...)
+			for range 260 {
+				s.Send(m, c.options...)
+				time.Sleep(10 * time.Millisecond)
+				takeOne()
+			}
+			expectCredit(c.want)
+			takeOne()
 			expectCredit(250)
 		})
 	}
+}
+
+// The sender's window is closed, and it has credit. Resent messages could only reach the same consumer.
+func TestUploadsWaitForTheOnlyConsumer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := startSmallRouter(t)
+		r.Connect(t).Conn.SessionWithWindow(4).Receiver("images").Grant(100)
+		s := r.Connect(t).Sender(Named, "images")
+		all := sendAhead(t, s, Text(LargeBody(1_000_000)), 8)
+		time.Sleep(time.Minute)
+		for i, d := range all {
+			if Locked(s.Conn, d.Answered) {
+				t.Errorf("message %d is %v", i, d.Outcome())
+			}
+		}
+	})
 }
