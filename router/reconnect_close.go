@@ -121,8 +121,9 @@ func (h *departingConn) observeStop(co *core) (isNeeded bool, held int) {
 }
 
 // keepsForSenders reports whether the link must stay bound, because senders that have yet to leave may need it.
+// For the client's own senders, the link would stay until the close, which would interrupt unsettled deliveries.
 func (h *departingConn) keepsForSenders(out *outLink) bool {
-	return (h.awaitsSenders || h.isOwnSource) && out.takesPresettled()
+	return (h.awaitsSenders || (h.isOwnSource && out.first == nil)) && out.takesPresettled()
 }
 
 func (h *departingConn) Peer() departure.Peer {

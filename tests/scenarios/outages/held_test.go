@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
@@ -279,4 +280,40 @@ func TestStopOfAnIdleNetworkReportsNoLoss(t *testing.T) {
 			}
 		})
 	}
+}
+
+// CFG A28e: a worker has once sent and once received a presettled message. Its other messages are unsettled, and it settles them all before the close.
+func TestStopLetsAPresettledSenderFinishItsWork(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		near := Interior(t, "near")
+		far := Interior(t, "far").Join(near)
+		Start(near, far)
+		worker, p := leaver{Session: near.Connect(t)}, near.Process.(*SimProcess)
+		SendPresettled(Reach(worker.Session, Named, far.Connect(t).Receiver("status")), 1)
+		in := worker.Receiver("jobs")
+		out := Reach(far.Connect(t), Named, in)
+		in.Conn.Do(func() { in.AutoAccept = false })
+		out.Send(Text("first"), Presettled)
+		in.Fetch("first")
+		in.Grant(1000)
+		time.AfterFunc(time.Second, p.Drain)
+		var jobs []*Delivery
+		for ; !worker.isClosed(); time.Sleep(50 * time.Millisecond) {
+			jobs = append(jobs, out.Send(Text("")))
+			for _, d := range in.Unread() {
+				time.AfterFunc(200*time.Millisecond, func() {
+					if !worker.isClosed() {
+						Accept(d)
+					}
+				})
+			}
+		}
+		<-p.Ended
+		for i, d := range jobs {
+			if d.Outcome().Code == amqp.CodeModified {
+				t.Errorf("message %d of %d was interrupted", i, len(jobs))
+			}
+		}
+	})
 }
