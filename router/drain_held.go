@@ -175,6 +175,14 @@ func (l *link) sendsPresettled() bool {
 	return l.in.anonymous || l.isRouted() || (a != nil && a.getsProxy())
 }
 
+// bringsPresettled is sendsPresettled, but includes the data links from other interior routers.
+func (l *link) bringsPresettled() bool {
+	if l.in != nil && l.isInterRouter() {
+		return !l.in.control && l.counts.Presettled > 0
+	}
+	return l.sendsPresettled()
+}
+
 // takesPresettled reports whether the link has been given presettled messages, and further ones would be
 // lost without it. It runs in the core, with the connection locked.
 func (l *link) takesPresettled() bool {

@@ -2,7 +2,9 @@ package outages
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -314,6 +316,54 @@ func TestStopLetsAPresettledSenderFinishItsWork(t *testing.T) {
 			if d.Outcome().Code == amqp.CodeModified {
 				t.Errorf("message %d of %d was interrupted", i, len(jobs))
 			}
+		}
+	})
+}
+
+// streamThroughStop sends presettled messages from a second before stop is called until a second after it has returned, and returns their number.
+func streamThroughStop(out *Sender, m *amqp.Message, stop func()) (sent int) {
+	var isOver atomic.Bool
+	time.AfterFunc(time.Second, func() {
+		stop()
+		time.Sleep(time.Second)
+		isOver.Store(true)
+	})
+	for c := (leaver{Session: out.Session}); !isOver.Load(); time.Sleep(5 * time.Millisecond) {
+		if c.try(out, m, Presettled) != nil {
+			sent++
+		}
+	}
+	time.Sleep(time.Second)
+	return sent
+}
+
+// droppedAt returns the number of presettled messages that a router has dropped.
+func droppedAt(t *Simulation, r *Router) int {
+	n, _ := strconv.Atoi(fmt.Sprint(r.Query(t, "router", "droppedPresettledDeliveries")[0]["droppedPresettledDeliveries"]))
+	return n
+}
+
+// CFG A27: presettled messages cross a router without clients or queues, and the network has another path for them.
+func TestStopOfATransitRouterDivertsPresettledMessages(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 20*time.Millisecond, func(t *Simulation) {
+		from, to := Interior(t, "from"), Interior(t, "to")
+		transit := []*Router{Interior(t, "one").Join(from, to), Interior(t, "two").Join(from, to)}
+		Start(from, to, transit[0], transit[1])
+		in := to.Connect(t).Receiver("a")
+		in.AcceptAll()
+		time.Sleep(15 * time.Second)
+		out := Reach(from.Connect(t), Named, in)
+		for i, r := range transit {
+			p, other := r.Process.(*SimProcess), transit[1-i]
+			before := droppedAt(t, other)
+			sent := streamThroughStop(out, Text(""), func() { p.Terminate(t) })
+			// The other router drops the messages that reach it before it has computed the new path itself.
+			if got, early := len(in.Unread()), droppedAt(t, other)-before; got+early < sent || p.ReportedLost() > 0 {
+				t.Errorf("router %s: of %d messages, %d have arrived, %d came too early, and %d are reported as lost", r.ID, sent, got, early, p.ReportedLost())
+			}
+			Start(r)
+			time.Sleep(15 * time.Second)
 		}
 	})
 }
