@@ -84,6 +84,9 @@ type Conn struct {
 	NoteLimit func(l *Link, limit Serial, bounded bool)
 	// NoteIdle, if not nil, is called like Handler.Transfer with nil for a heartbeat, and before a close is handled.
 	NoteIdle func(*Close) *Error
+	// CountsAsSettled, if not nil, reports whether a frame belongs to an unsettled delivery that [Conn.Dismiss] must treat as presettled.
+	// It is called like Handler.Transfer.
+	CountsAsSettled func(*Link, *Transfer) bool
 
 	cfg                ConnConfig
 	unprepared         int // see Pending

@@ -63,7 +63,7 @@ func (c *Conn) handleCrossingTransfer(l *Link, channel uint16, t *Transfer, payl
 // isSentOnce reports whether a frame belongs to a delivery that the peer will not repeat on its next connection.
 func (c *Conn) isSentOnce(l *Link, t *Transfer, payload []byte) bool {
 	switch {
-	case t.Settled.V, l.inProgress && l.inSettled:
+	case t.Settled.V, l.inProgress && l.inSettled, c.CountsAsSettled != nil && c.CountsAsSettled(l, t):
 		return true
 	case c.state.Load()&takesNonDurable == 0:
 		return false

@@ -318,7 +318,7 @@ func (c *Conn) closeAtShutdown() {
 			lc.eng.Mute()
 			lc.cutAfterFlush = true
 		}
-		lc.eng.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: ShuttingDown})
+		lc.eng.Dismiss(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: ShuttingDown})
 	})
 }
 

@@ -367,3 +367,32 @@ func TestStopOfATransitRouterDivertsPresettledMessages(t *testing.T) {
 		}
 	})
 }
+
+// CFG A28b, RT F93a: presettled messages travel unsettled between routers. Those that cross the close are counted nevertheless.
+func TestStopCountsTrackedMessagesThatCrossItsClose(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{10, 20_000} {
+		t.Run(fmt.Sprint(size, " bytes"), func(t *testing.T) {
+			Simulate(t, 100*time.Millisecond, func(t *Simulation) {
+				from, to := Interior(t, "from"), Interior(t, "to")
+				transit := Interior(t, "transit").Join(from, to)
+				transit.Settings = Attributes{"drainOnSigterm": false}
+				Start(from, to, transit)
+				in, p := to.Connect(t).Receiver("a"), transit.Process.(*SimProcess)
+				in.AcceptAll()
+				out := Reach(from.Connect(t), Named, in)
+				time.Sleep(15 * time.Second)
+				const count = 10
+				for range count {
+					out.Send(Text(LargeBody(size)), Presettled)
+				}
+				time.Sleep(150 * time.Millisecond) // they are on their way to the transit router
+				p.Terminate(t)
+				time.Sleep(time.Second)
+				if unsent := droppedAt(t, from); p.ReportedLost()+unsent != count {
+					t.Errorf("of %d messages, %d are reported as lost, and %d were never sent", count, p.ReportedLost(), unsent)
+				}
+			})
+		})
+	}
+}
