@@ -35,6 +35,19 @@ type stopState struct {
 	gone    int      // how many connections at the start of senders have ended
 }
 
+// beginStop starts the count of lost messages. It marks the clients' addresses that have a destination,
+// and so keeps them in the table. Any goroutine may call it.
+func (r *Router) beginStop() {
+	r.tableMu.RLock()
+	defer r.tableMu.RUnlock()
+	for key, a := range r.table {
+		if (a.isOfClients() || key == address.Beyond) && a.deliverable() {
+			a.servedAtStop.Store(true)
+		}
+	}
+	r.stop.begun.Store(true)
+}
+
 // noteLost counts n held messages that will not reach their next hop, if the router is stopping.
 func (r *Router) noteLost(n int) {
 	if n > 0 && r.stop.begun.Load() {
@@ -137,10 +150,24 @@ func (out *outLink) holds(settled, own bool) bool {
 	return settled && !own && !out.isUrgent() && !out.carriesLists
 }
 
-// isOfClient reports whether a message without a destination was meant for a client, as far as its
-// address shows.
-func (m *message) isOfClient() bool {
-	return !m.in.control && (m.to == nil || m.to.key.Class() == address.Mobile)
+// isOfClients reports whether the address may lead to a client, as far as its name shows.
+func (a *addressEntry) isOfClients() bool {
+	return a.key.Class() == address.Mobile || a.key.Class() == address.Edge || a.isDynamicSource()
+}
+
+// isLostToStop reports whether a stop is to blame for a message that has found no destination: its address
+// had one when the stop began, or has one now. Other messages would be dropped without the stop too.
+func (m *message) isLostToStop() bool {
+	a, uplink := m.to, m.in.beyond
+	switch {
+	case m.in.control, a != nil && !a.isOfClients():
+		return false
+	case m.route != nil, m.routed != nil, m.in.isRouted(), m.in.usesQueue(), uplink != nil && uplink.servedAtStop.Load():
+		return true
+	case a == nil: // a link route that has lost its destination refuses the message
+		return m.refusal != nil && m.in.conn.r.mayHaveLinkRoutes()
+	}
+	return a.servedAtStop.Load() || a.deliverable()
 }
 
 // settledOutput counts the messages that a connection has encoded as settled, as they pass through its

@@ -46,10 +46,13 @@ var errTooManyTargets = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded
 // mayTakeLinkRoute reports whether message routing has no destination for a client's anonymous
 // message, and there may be a link route.
 func (m *message) mayTakeLinkRoute() bool {
-	r := m.in.conn.r
 	isUndecided := m.in.toQueues && m.route == nil && (m.refusal == nil || sameRaw(m.refusal, rejectUnavailable))
 	lacksDestination := isUndecided && (m.to == nil || !m.to.deliverable())
-	return lacksDestination && (r.linkRoutes.hadDestination.Load() || r.linkRoutes.configured.Load() > 0)
+	return lacksDestination && m.in.conn.r.mayHaveLinkRoutes()
+}
+
+func (r *Router) mayHaveLinkRoutes() bool {
+	return r.linkRoutes.hadDestination.Load() || r.linkRoutes.configured.Load() > 0
 }
 
 // routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may

@@ -281,9 +281,9 @@ func (r *Router) Close() {
 	}
 	r.closed = true
 	r.stopping.Store(true)
-	r.stop.begun.Store(true)
 	n := len(r.conns)
 	r.connMu.Unlock()
+	r.beginStop()
 	if n > 0 {
 		for _, c := range r.allConns() {
 			r.logf("SERVER", Info, "[C%d] Closing connection on shutdown", c.opts.ID)

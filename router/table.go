@@ -24,6 +24,8 @@ type addressEntry struct {
 	next    atomic.Uint32 // the round-robin position among the destinations
 	removed atomic.Bool   // no longer in the table; look the key up again
 
+	servedAtStop atomic.Bool // it had a destination when the router's stop began; see beginStop
+
 	AddressCounts
 
 	containers     atomic.Int32 // connections that serve a link route
@@ -164,7 +166,7 @@ func (co *core) createFallback(a *addressEntry, cfg *AddressConfig) {
 // inUse reports whether anything refers to the entry.
 func (a *addressEntry) inUse() bool {
 	hasDestination := a.outs.len() != 0 || len(a.subs) != 0 || len(a.remotes) != 0 || a.exchange != nil
-	held := a.pinned || a.fallbackFor != nil || a.refs != 0
+	held := a.pinned || a.fallbackFor != nil || a.refs != 0 || a.servedAtStop.Load()
 	return hasDestination || held || len(a.ins) != 0
 }
 

@@ -396,3 +396,35 @@ func TestStopCountsTrackedMessagesThatCrossItsClose(t *testing.T) {
 		})
 	}
 }
+
+// CFG A28b: anonymous presettled messages find no consumer during a drain. They are its loss only if their address had one before.
+func TestStopCountsOnlyMessagesThatHadADestination(t *testing.T) {
+	t.Parallel()
+	for name, attach := range map[string]func(s *Session) (*Receiver, string){
+		"no consumer":       func(s *Session) (*Receiver, string) { return s.Receiver("other"), "a" },
+		"a consumer":        func(s *Session) (*Receiver, string) { return s.Receiver("a"), "a" },
+		"a dynamic address": func(s *Session) (*Receiver, string) { in := s.DynamicReceiver(); return in, in.Address },
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t)
+			Start(r)
+			in, to := attach(r.Connect(t))
+			s, p := r.Connect(t), r.Process.(*SimProcess)
+			s.Receiver("slow").Grant(1) // its unsettled message delays the sender's departure
+			r.Connect(t).Sender(Named, "slow").Send(Text(""))
+			out := s.Sender(Anonymous, to)
+			out.AwaitCredit()
+			time.AfterFunc(time.Second, p.Drain)
+			time.Sleep(3 * time.Second) // the consumer has left
+			SendPresettled(out, 10)
+			<-p.Ended
+			want := 0
+			if in.Address == to {
+				want = 10
+			}
+			if p.ReportedLost() != want {
+				t.Errorf("%d messages are reported as lost, want %d", p.ReportedLost(), want)
+			}
+		})
+	}
+}
