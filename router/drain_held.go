@@ -192,14 +192,14 @@ func (c *Conn) cutAtStop() {
 	c.wire.Cut()
 }
 
-// sendsPresettled reports whether presettled messages for ordinary addresses or link routes have arrived
+// sendsPresettled reports whether presettled messages for clients' addresses or link routes have arrived
 // on the link. It runs in the core, with the connection locked.
 func (l *link) sendsPresettled() bool {
 	if l.in == nil || l.counts.Presettled == 0 || l.isInterRouter() {
 		return false
 	}
 	a := l.in.addr.Load()
-	return l.in.anonymous || l.isRouted() || (a != nil && a.getsProxy())
+	return l.in.anonymous || l.isRouted() || (a != nil && (a.getsProxy() || a.isDynamicSource()))
 }
 
 // bringsPresettled is sendsPresettled, but includes the data links from other interior routers.
@@ -214,7 +214,7 @@ func (l *link) bringsPresettled() bool {
 // lost without it. It runs in the core, with the connection locked.
 func (l *link) takesPresettled() bool {
 	out := l.out
-	if out == nil || (l.counts.Presettled == 0 && (out.queue.n == 0 || !out.queue.at(0).settled)) {
+	if !l.wasGivenPresettled() {
 		return false
 	}
 	if !out.sharesAddress() {
@@ -222,6 +222,21 @@ func (l *link) takesPresettled() bool {
 	}
 	isReplaceable := out.addr.hasOneConsumerPerMessage() && len(out.addr.fwd.Load().remotes) > 0
 	return out.addr.getsProxy() && !isReplaceable
+}
+
+func (l *link) wasGivenPresettled() bool {
+	return l.out != nil && (l.counts.Presettled > 0 || (l.out.queue.n > 0 && l.out.queue.at(0).settled))
+}
+
+// takesPresettledReplies is takesPresettled for a link at a dynamic source.
+func (l *link) takesPresettledReplies() bool {
+	return l.wasGivenPresettled() && l.out.bound && !l.out.removed && l.out.addr.isDynamicSource()
+}
+
+// isNextHopOfPresettled reports whether the connection must outlast those of presettled senders. A client
+// that sends presettled requests need not: it leaves before their consumer, and awaits its replies.
+func (c *Conn) isNextHopOfPresettled() bool {
+	return c.hasLink((*link).takesPresettled) || (c.hasLink((*link).takesPresettledReplies) && !c.hasLink((*link).sendsPresettled))
 }
 
 // hasLink reports whether f is true for one of the connection's links. It locks the connection.
@@ -234,7 +249,7 @@ func (c *Conn) hasLink(f func(*link) bool) (found bool) {
 // departureRank orders the connections at a stop, so that each leaves after those whose messages it takes.
 // A connection that both sends and takes presettled messages has the rank 1.
 func (c *Conn) departureRank() int {
-	isNextHop := c.hasLink(func(l *link) bool { return l.takesPresettled() || (l.servesOwnSender() && c.isOnlyPathToQueues()) })
+	isNextHop := c.isNextHopOfPresettled() || (c.isOnlyPathToQueues() && c.hasLink((*link).servesOwnSender))
 	return oneIf(isNextHop) + oneIf(isNextHop && !c.hasLink((*link).sendsPresettled))
 }
 

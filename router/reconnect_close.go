@@ -111,7 +111,7 @@ type departingConn struct {
 // held messages wait for it.
 func (h *departingConn) observeStop(co *core) (isNeeded bool, held int) {
 	c := h.c
-	h.awaitsSenders = co.hasSendersAmong(h.earlierSenders) && c.hasLink((*link).takesPresettled)
+	h.awaitsSenders = co.hasSendersAmong(h.earlierSenders) && c.isNextHopOfPresettled()
 	h.isOwnSource = c.servesClients() && c.hasLink((*link).sendsPresettled)
 	servesSenders := c.isOnlyPathToQueues() && c.flushOwnSenders()
 	lc := c.lock()

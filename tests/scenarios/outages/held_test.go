@@ -40,12 +40,21 @@ func behindIdleClients(t *Simulation, r *Router) *Session {
 	return r.Connect(t)
 }
 
+func toDynamicAddress(t *Simulation, kind SenderKind) presettledPath {
+	r := Standalone(t)
+	Start(r)
+	in := r.Connect(t).DynamicReceiver()
+	return presettledPath{r, in, r.Connect(t).Sender(kind, in.Address)}
+}
+
 var presettledPaths = map[string]func(t *Simulation) presettledPath{
 	"a consumer that is older than its sender": func(t *Simulation) presettledPath {
 		r := Standalone(t)
 		Start(r)
 		return presettledPath{r, r.Connect(t).Receiver("a"), r.Connect(t).Sender(Named, "a")}
 	},
+	"a consumer at a dynamic address":   func(t *Simulation) presettledPath { return toDynamicAddress(t, Named) },
+	"the same with an anonymous sender": func(t *Simulation) presettledPath { return toDynamicAddress(t, Anonymous) },
 	"a consumer at an edge router": func(t *Simulation) presettledPath {
 		hub, site := startHubAndSite(t, 10, joinHub)
 		return presettledPath{hub, site.Connect(t).Receiver("a"), hub.Connect(t).Sender(Anonymous, "a")}
@@ -427,4 +436,24 @@ func TestStopCountsOnlyMessagesThatHadADestination(t *testing.T) {
 			}
 		})
 	}
+}
+
+// CFG A28e: requests and replies are presettled. The requester leaves first, although its server is older.
+func TestStopClosesARequesterBeforeItsServer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t)
+		Start(r)
+		server, requester, p := r.Connect(t), r.Connect(t), r.Process.(*SimProcess)
+		requests, replies := server.Receiver("a"), requester.DynamicReceiver()
+		requests.AcceptAll()
+		replies.AcceptAll()
+		SendPresettled(server.Sender(Anonymous, replies.Address), 1)
+		requester.Receiver("slow").Grant(1) // its unsettled message delays the requester's departure
+		r.Connect(t).Sender(Named, "slow").Send(Text(""))
+		sent := streamThroughStop(Reach(requester, Named, requests), Text(""), p.Drain)
+		if got := len(requests.Unread()); got != sent || p.ReportedLost() > 0 {
+			t.Errorf("%d of %d requests have arrived, and %d are reported as lost", got, sent, p.ReportedLost())
+		}
+	})
 }
