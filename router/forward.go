@@ -136,7 +136,9 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 	var out *outLink
 	var track *remoteLoad
 	if a.distribution() != Closest {
-		out, track = r.chooseBalanced(m, a, f)
+		if out, track = r.chooseBalanced(m, a, f); out == nil && m.settled {
+			out = r.detour(m, a, f)
+		}
 	} else if out = m.nextLocalConsumer(a, f); out == nil {
 		out = r.closestRemote(m, a, f)
 	}

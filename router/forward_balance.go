@@ -172,6 +172,27 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	return best, track
 }
 
+// detour returns the link for a presettled message that balancing would drop, because this router is not on
+// the path from its origin to any consumer. The previous router has computed a new path sooner, or the consumer
+// has left. The link leads towards the cheapest router with consumers whose next hop the message has not
+// passed. A router gives a message no second detour, so none can loop (RT F23a). The result may be nil.
+func (r *Router) detour(m *message, a *addressEntry, f *forwarding) (out *outLink) {
+	if m.notes.Hops == 0 || m.notes.TraceContains([]byte(r.node)) {
+		return nil
+	}
+	var least int32
+	for _, n := range f.remotes {
+		rt := n.route.Load()
+		if rt.via == nil || (out != nil && rt.cost >= least) || r.hasPassed(m, rt.via) {
+			continue
+		}
+		if next := m.linkTo(rt.via, a); next != nil {
+			out, least = next, rt.cost
+		}
+	}
+	return out
+}
+
 // isBetterConsumer reports whether balancing prefers a candidate to the best link so far. A link
 // that is eligible (fits) beats a link that is not. Otherwise the lower load wins.
 func isBetterConsumer(load int64, fits bool, bestLoad int64, bestFits bool) bool {

@@ -160,12 +160,18 @@ next:
 				continue next
 			}
 		}
-		if id := rt.via.id.Load(); id != nil && m.notes.Hops > 0 && m.notes.TraceContains([]byte(r.opts.Area+"/"+*id)) {
+		if r.hasPassed(m, rt.via) {
 			continue
 		}
 		legs = append(legs, leg{m: m, a: a, out: out})
 	}
 	return legs
+}
+
+// hasPassed reports whether the message's trace names a neighbour.
+func (r *Router) hasPassed(m *message, via *neighbour) bool {
+	id := via.id.Load()
+	return id != nil && m.notes.Hops > 0 && m.notes.TraceContains([]byte(r.opts.Area+"/"+*id))
 }
 
 // isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its

@@ -352,7 +352,7 @@ func droppedAt(t *Simulation, r *Router) int {
 	return n
 }
 
-// CFG A27: presettled messages cross a router without clients or queues, and the network has another path for them.
+// CFG A27, RT F23a: presettled messages cross a router without clients or queues, and the network has another path for them.
 func TestStopOfATransitRouterDivertsPresettledMessages(t *testing.T) {
 	t.Parallel()
 	Simulate(t, 20*time.Millisecond, func(t *Simulation) {
@@ -363,13 +363,11 @@ func TestStopOfATransitRouterDivertsPresettledMessages(t *testing.T) {
 		in.AcceptAll()
 		time.Sleep(15 * time.Second)
 		out := Reach(from.Connect(t), Named, in)
-		for i, r := range transit {
-			p, other := r.Process.(*SimProcess), transit[1-i]
-			before := droppedAt(t, other)
+		for _, r := range transit {
+			p := r.Process.(*SimProcess)
 			sent := streamThroughStop(out, Text(""), func() { p.Terminate(t) })
-			// The other router drops the messages that reach it before it has computed the new path itself.
-			if got, early := len(in.Unread()), droppedAt(t, other)-before; got+early < sent || p.ReportedLost() > 0 {
-				t.Errorf("router %s: of %d messages, %d have arrived, %d came too early, and %d are reported as lost", r.ID, sent, got, early, p.ReportedLost())
+			if got := len(in.Unread()); got != sent || p.ReportedLost() > 0 {
+				t.Errorf("router %s: of %d messages, %d have arrived, and %d are reported as lost", r.ID, sent, got, p.ReportedLost())
 			}
 			Start(r)
 			time.Sleep(15 * time.Second)
