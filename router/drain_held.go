@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 
 	"qdrouter/address"
-	"qdrouter/internal/clientrule"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/router/internal/incident"
 )
@@ -138,7 +137,7 @@ func (lc *lockedConn) edgeBacklog() (left ratelimit.Backlog) {
 // copies on a broker link are unsettled and no orphans.
 func (out *outLink) countHeld() (n int) {
 	for it := range out.queue.all() {
-		isLeft := it.copy != nil && it.copy.isOrphan() && it.copy.d.in.cause == clientrule.Closed && !it.copy.d.in.isFromBroker()
+		isLeft := it.copy != nil && it.copy.isOrphan() && it.copy.d.in.leftInOrder()
 		n += oneIf(out.holds(it.settled || isLeft, it.own))
 	}
 	return n

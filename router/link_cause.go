@@ -15,6 +15,17 @@ func (l *link) noteCause(cause clientrule.Cause) {
 	}
 }
 
+// noteCause records why a sender's link ends. A close that may only answer the close frame of a drain
+// is not orderly (CFG A28c).
+func (in *inLink) noteCause(cause clientrule.Cause) {
+	c := in.conn
+	mayBeAnswer := c.servesClients() && c.closedForReconnect.Load() && !c.remote.Load().traits.LeavesWithoutClose()
+	if cause == clientrule.Closed && mayBeAnswer {
+		cause = clientrule.Dismissed
+	}
+	in.link.noteCause(cause)
+}
+
 // causeOfDetach returns why a receiver's link has ended, judging by its detach: an orderly close, a
 // failure, or an edge router's close before any consumer saw the messages (EDGE 3.10).
 func (lc *lockedConn) causeOfDetach(out *outLink, d *amqp.Detach) clientrule.Cause {
@@ -43,12 +54,9 @@ func (lc *lockedConn) isDismissed() bool {
 }
 
 // leftInOrder reports whether a client has closed the link without an error, and so will not send
-// its messages again. A close that may only answer the close frame of a drain does not count
-// (CFG A28c). The caller holds the connection's lock.
+// its messages again. The caller holds the connection's lock, unless it knows that the link has ended.
 func (in *inLink) leftInOrder() bool {
-	c := in.conn
-	mayBeAnswer := c.servesClients() && c.closedForReconnect.Load() && !c.remote.Load().traits.LeavesWithoutClose()
-	return in.cause == clientrule.Closed && !in.isFromBroker() && !mayBeAnswer
+	return in.cause == clientrule.Closed && !in.isFromBroker()
 }
 
 // abandonedOutcome returns the outcome of a queue's message that is unsettled when its consumer's

@@ -455,3 +455,31 @@ func TestStopClosesARequesterBeforeItsServer(t *testing.T) {
 		}
 	})
 }
+
+// CFG A28b, A28c: unsettled messages wait for a stalled consumer. They are lost if their sender has closed its link by itself, and
+// not if it only answers the close of the drain.
+func TestStopTellsAnOrderlyCloseFromAnAnswer(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]int{"an orderly close": 10, "an answer": 0} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t)
+			Start(r)
+			c, p := leaver{Session: DialAs(t, r.Clients, "sender", AsUnknown).Session()}, r.Process.(*SimProcess)
+			behindIdleClients(t, r).Receiver("a")
+			out := c.Sender(Named, "a")
+			for _, m := range Numbered(10) {
+				out.Send(m)
+			}
+			if want > 0 {
+				out.Detach()
+			}
+			time.AfterFunc(time.Second, p.Drain)
+			c.awaitClose()
+			c.Conn.Do(func() { c.Conn.Write(0, &amqp.Close{}) })
+			<-p.Ended
+			if p.ReportedLost() != want {
+				t.Errorf("%d messages are reported as lost, want %d", p.ReportedLost(), want)
+			}
+		})
+	}
+}
