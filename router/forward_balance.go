@@ -177,7 +177,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 // has left. The link leads towards the cheapest router with consumers whose next hop the message has not
 // passed. A router gives a message no second detour, so none can loop (RT F23a). The result may be nil.
 func (r *Router) detour(m *message, a *addressEntry, f *forwarding) (out *outLink) {
-	if m.notes.Hops == 0 || m.notes.TraceContains([]byte(r.node)) {
+	if m.notes.Hops == 0 || m.notes.TraceContains([]byte(r.node)) || (a == m.to && r.isOnPathToFallback(m)) {
 		return nil
 	}
 	var least int32
@@ -191,6 +191,17 @@ func (r *Router) detour(m *message, a *addressEntry, f *forwarding) (out *outLin
 		}
 	}
 	return out
+}
+
+// isOnPathToFallback reports whether balancing finds a destination at the fallback of the message's address. That
+// destination comes before a detour, which may lead to a consumer that has left too, and away from the fallback.
+func (r *Router) isOnPathToFallback(m *message) bool {
+	h := m.usableFallback()
+	if h == nil {
+		return false
+	}
+	out, _ := r.chooseBalanced(m, h.addr, h.addr.fwd.Load())
+	return out != nil
 }
 
 // isBetterConsumer reports whether balancing prefers a candidate to the best link so far. A link
