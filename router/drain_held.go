@@ -227,7 +227,8 @@ func (l *link) wasGivenPresettled() bool {
 	return l.out != nil && (l.counts.Presettled > 0 || (l.out.queue.n > 0 && l.out.queue.at(0).settled))
 }
 
-// takesPresettledReplies is takesPresettled for a link at a dynamic source.
+// takesPresettledReplies reports whether the link is the consumer of a dynamic address, and has been given
+// presettled messages.
 func (l *link) takesPresettledReplies() bool {
 	return l.wasGivenPresettled() && l.out.bound && !l.out.removed && l.out.addr.isDynamicSource()
 }

@@ -21,8 +21,8 @@ type path struct {
 	isLocal       bool // the bytes count against this router's memory if out cannot send them
 	hasWhole      bool // some of the bytes belong to a message that is not streamed
 	hasPresettled bool // some of the bytes for a queue belong to a presettled message
-	// replacesWindow is set if the bytes are covered (memory_cover.go). The client is then paused as soon as its
-	// session window would close, so that it takes no more of the memory that other clients need.
+	// replacesWindow is set if the bytes are covered (memory_cover.go). The client is then paused as soon as memory is
+	// tight and the backlog is large, so that it takes no more of the memory that other clients need.
 	replacesWindow bool
 	// buffer is set if the bytes are to enlarge the buffer of an incomplete message. The message has
 	// no link yet, so out is the link whose backlog is expected to free the memory.
@@ -89,7 +89,7 @@ func (p *path) hasFullOutbox(ahead int, now int64) bool {
 	defer lc.unlock()
 	isBehind := qe.kept.IsHolding() || !lc.account.IsLight(p.bytes)
 	earlier := qe.kept.Len() - int(oneIf(qe.kept.Arriving() != nil)) // the bytes may continue a message, which cannot leave without them
-	isFull := lc.account.PausesOutbox(ahead, p.bytes) || (p.replacesWindow && p.in.sess.resume.outboxes.KeepsTooMuch(&lc.r.budget))
+	isFull := lc.account.PausesOutbox(ahead, p.bytes) || (p.replacesWindow && lc.account.OverShare())
 	return earlier > 0 && isBehind && isFull && (qe.isMoving(now) || lc.mayWaitForStoppedQueue(p))
 }
 
@@ -126,6 +126,7 @@ func (p *path) hasFullBacklog(ahead int, now int64) bool {
 		return false
 	}
 	isHeavy := p.buffer != nil || max(p.in.heldBytes(), int64(p.bytes)) > smallReadSize
+	pausesEarly := p.replacesWindow && p.in.sess.streams.backlog.Load() > minStreamBacklog && !p.in.conn.hasQueuedDeliveries()
 	lc := p.out.conn.lock()
 	defer lc.unlock()
 	account := p.buffer
@@ -137,7 +138,14 @@ func (p *path) hasFullBacklog(ahead int, now int64) bool {
 		return false
 	}
 	lc.noteBacklog(p.out)
-	return account.Pauses(isHeavy, ahead+p.bytes) || (p.replacesWindow && p.in.sess.streams.backlog.Load() > p.in.sess.backlogLimit())
+	return account.Pauses(isHeavy, ahead+p.bytes) || (pausesEarly && account.OverShare())
+}
+
+// hasQueuedDeliveries reports whether messages wait for the peer's consumers. Their senders may be waiting for
+// credit that a pause of the peer would hide. No connection may be locked.
+func (c *Conn) hasQueuedDeliveries() bool {
+	defer c.lock().unlock()
+	return c.locked.queuedBytes > 0
 }
 
 // heldBytes estimates the size of the sender's messages that hold credit. No connection may be

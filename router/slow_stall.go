@@ -248,10 +248,12 @@ func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64)
 	return roundUpToPoll(out.stall.nextQueueScan)
 }
 
-// spareAnonymous returns the credit of an anonymous client's presettled delivery on a stalled link that does not shed
-// yet, if there is space to keep the delivery. The sender needs that credit for its other addresses.
+// spareAnonymous returns the credit of a presettled delivery on a stalled link that does not shed yet, if its sender
+// may need that credit for other addresses, and there is space to keep the delivery. That applies to an anonymous
+// sender, and to any sender at another router, of which this router knows nothing.
 func (lc *lockedConn) spareAnonymous(out *outLink, it *queuedDelivery, b *batch) {
-	if in := it.creditTo.in; in != nil && in.anonymous && !in.fromRouter && lc.canQueueMore(out) {
+	mayBeAnonymous := it.creditTo.tracked || (it.creditTo.isSet() && it.creditTo.in.anonymous)
+	if mayBeAnonymous && out.queuedBytes < lc.overloadByteLimit(out) && !lc.r.budget.Tight() {
 		b.releaseHold(it.creditTo)
 		it.creditTo, it.isSpared = creditHold{}, true
 	}

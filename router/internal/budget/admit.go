@@ -35,8 +35,8 @@ func (a *Account) Pauses(isHeavy bool, n int) bool {
 	return all > most && !a.FitsPart(a.Used.Load()-reserve, n+int(reserve))
 }
 
-// NearsPause reports whether the memory in use, or the bytes in flight, exceed 5/8 of the limit. No client is paused
-// below 11/16, and one read cannot cover the distance between those levels.
+// NearsPause reports whether the memory in use, or the bytes in flight, exceed 5/8 of the limit. One read cannot cover the
+// distance from there to 11/16, where the pauses begin that prevent refusals.
 func (b *Budget) NearsPause() bool {
 	return max(b.Used.Load(), b.flights.bytes.Load()) > b.at(levelNearPause)
 }

@@ -229,16 +229,49 @@ func TestPresettledBacklogOutlastsAHesitation(t *testing.T) {
 // RT F93. One client of a service takes a reply every half second.
 func TestSlowClientDoesNotBlockAnAnonymousReplier(t *testing.T) {
 	t.Parallel()
+	for where, at := range map[string]func(*chain) *Router{"one router": atCentre, "two routers": atSite} {
+		Simulated(t, where, func(t *Simulation) {
+			const count = 3000
+			n := startChain(t, line{2 * time.Millisecond, 1_000_000})
+			slow, healthy := n.centre.Connect(t).Receiver("slow"), n.centre.Connect(t).Receiver("healthy")
+			consumeSteadily(t, slow, 1, 500*time.Millisecond)
+			time.Sleep(3 * time.Second)
+			service := Reach(at(n).Connect(t), Anonymous, healthy)
+			service.Address = "slow"
+			if took := timeToSend(service, count, 500, Presettled); took > 20*time.Second {
+				t.Errorf("the service has waited %v for the slow client", took)
+			}
+			slow.AcceptAll()
+			expectArrivals(slow, count)
+		})
+	}
+}
+
+// RT F94c. Another client keeps memory tight. If both clients were paused, each would hide the credit that the other waits for.
+func TestClientsStreamPresettledMessagesToEachOther(t *testing.T) {
+	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := startSmallRouter(t)
-		slow, healthy := r.Connect(t).Receiver("slow"), r.Connect(t).Receiver("healthy")
-		consumeSteadily(t, slow, 1, 500*time.Millisecond)
-		service := Reach(r.Connect(t), Anonymous, healthy)
-		service.Address = "slow"
-		if took := timeToSend(service, 600, 100, Presettled); took > 5*time.Second {
-			t.Errorf("the service has waited %v for the slow client", took)
+		const count = 24
+		r := Standalone(t)
+		r.Settings = Attributes{"messageMemory": "64M"}
+		Start(r)
+		r.Connect(t).Receiver("stopped")
+		timeToSend(r.Connect(t).Sender(Named, "stopped"), 150, 120_000)
+		east, west := r.Connect(t), r.Connect(t)
+		sinks := []*Receiver{east.Receiver("east"), west.Receiver("west")}
+		start := time.Now()
+		for _, s := range []*Sender{east.Sender(Named, "west"), west.Sender(Named, "east")} {
+			timeToSend(s, count, 300_000, Presettled)
 		}
-		expectArrivals(slow, 600)
+		for _, sink := range sinks {
+			consumeSteadily(t, sink, 1, 20*time.Millisecond)
+		}
+		for _, sink := range sinks {
+			expectArrivals(sink, count)
+		}
+		if took := time.Since(start); took > 3*time.Second {
+			t.Errorf("the exchange has taken %v", took)
+		}
 	})
 }
 
