@@ -69,25 +69,28 @@ func restartExternal(a *app, b *standin.Broker) {
 	}
 }
 
-// produce sends more than the workers take. In a calm network, each message must be accepted, also beside a forbidden one.
+// produce sends more than the workers take. In a calm network, each message must be accepted, also beside a forbidden one. The
+// exception is a router whose memory a flood has filled: it has no copies to resend after the forbidden message has ended the session.
 func (q *externalQueue) produce(a *app, kind SenderKind) {
 	for count, done := 0, false; !done; {
 		done = a.try(func(s *Session) {
 			l := s.Sender(kind, externalName)
 			a.repeat(3*time.Second, func() {
-				began, wasCalm, sent := a.history.Now(), a.calm(), map[string]*Delivery{}
+				began, wasCalm, sent, endsSession := a.history.Now(), a.calm(), map[string]*Delivery{}, false
 				for range 1 + a.random.IntN(8) {
 					count++
 					body := fmt.Sprint(kind, count)
 					sent[body] = l.Send(Durable(body))
 					if count%40 == 0 {
 						l.Send(Durable(forbiddenBody))
+						endsSession = true
 					}
 				}
 				for body, d := range sent {
 					switch got := d.Outcome(); {
 					case got.Code == amqp.CodeAccepted:
 						q.accepted.Store(body, began)
+					case a.history.Flooded && endsSession && strings.Contains(got.String(), "it could not be sent again"):
 					case wasCalm && a.calm():
 						a.report(history.NeedlessRejection, began, "%s has the outcome %v", body, got)
 					case got.Code != amqp.CodeRejected && kind == Named: // a router that has just started may not know an anonymous message's queue
