@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"qdrouter/amqp"
@@ -92,8 +93,11 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// TestAfter: a timer runs once, in the core and in order; a stopped one never does.
-func TestAfter(t *testing.T) {
+// TestAfter: a timer runs once, in the core and in order; a stopped one never does. The clock is virtual, because a delay between
+// two calls of After would change the order.
+func TestAfter(t *testing.T) { synctest.Test(t, testAfter) }
+
+func testAfter(t *testing.T) {
 	g := newRig(t, nil)
 	var ran []string
 	done := make(chan struct{})
