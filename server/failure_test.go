@@ -131,6 +131,9 @@ func TestConnectorToTheWrongListener(t *testing.T) {
 				if f := r.router.Failures().Recent; len(f) != 1 || !strings.HasSuffix(f[0].Reason, want) {
 					t.Errorf("the failures at the %s are %+v, want one with %q", end, f, want)
 				}
+				eventually(t, "the broker has started", func() bool {
+					return !slices.ContainsFunc(r.problems.Current(), func(p problem.Problem) bool { return p.Kind == problem.BrokerOffline })
+				})
 				if p := r.problems.Current(); len(p) != 1 || p[0].Kind != problem.WrongListener || !strings.HasSuffix(p[0].Text, want) {
 					t.Errorf("the problems at the %s are %+v, want one with %q", end, p, want)
 				}
