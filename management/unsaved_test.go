@@ -197,7 +197,7 @@ func TestPagesOfAnExportComeFromOneSnapshot(t *testing.T) {
 	for pause, wantSame := range map[time.Duration]bool{0: true, 2 * cursorTimeout: false} {
 		first := asMap(t, b.request(nil, "operation=GET-CONFIGURATION"))
 		create(count + int(pause))
-		b.clock = b.clock.Add(pause)
+		b.advance(pause)
 		next := asMap(t, b.request(nil, "operation=GET-CONFIGURATION", fmt.Sprint("offset=", len(first["sections"].(amqp.List)))))
 		if same := slices.Equal([]any{first["serial"], first["total"]}, []any{next["serial"], next["total"]}); same != wantSame {
 			t.Errorf("after %v: the serials are %v and %v", pause, first["serial"], next["serial"])
