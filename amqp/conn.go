@@ -87,6 +87,9 @@ type Conn struct {
 	// CountsAsSettled, if not nil, reports whether a frame belongs to an unsettled delivery that [Conn.Dismiss] must treat as presettled.
 	// It is called like Handler.Transfer.
 	CountsAsSettled func(*Link, *Transfer) bool
+	// NoteSettledDiscard, if not nil, is called like Handler.Transfer for a presettled delivery that is dropped, because it has crossed
+	// our detach of its link.
+	NoteSettledDiscard func(*Link)
 
 	cfg                ConnConfig
 	unprepared         int // see Pending

@@ -60,10 +60,15 @@ func (c *Conn) handleCrossingTransfer(l *Link, channel uint16, t *Transfer, payl
 	return c.handleTransfer(channel, t, payload)
 }
 
+// isSettled reports whether a frame belongs to a delivery that is presettled, or counts as such.
+func (c *Conn) isSettled(l *Link, t *Transfer) bool {
+	return t.Settled.V || (l.inProgress && l.inSettled) || (c.CountsAsSettled != nil && c.CountsAsSettled(l, t))
+}
+
 // isSentOnce reports whether a frame belongs to a delivery that the peer will not repeat on its next connection.
 func (c *Conn) isSentOnce(l *Link, t *Transfer, payload []byte) bool {
 	switch {
-	case t.Settled.V, l.inProgress && l.inSettled, c.CountsAsSettled != nil && c.CountsAsSettled(l, t):
+	case c.isSettled(l, t):
 		return true
 	case c.state.Load()&takesNonDurable == 0:
 		return false

@@ -137,6 +137,9 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 		s.deliveryID = did + 1
 		if l.localDetached.Load() {
 			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
+			if c.isSettled(l, t) && !t.Aborted && c.NoteSettledDiscard != nil {
+				c.NoteSettledDiscard(l)
+			}
 			c.reportDiscard(t)
 			c.renewWindowAfterDiscard(s)
 			return nil // sent before the peer saw our detach

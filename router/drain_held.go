@@ -1,9 +1,11 @@
 package router
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/router/internal/incident"
 )
@@ -54,25 +56,44 @@ func (r *Router) noteLost(n int) {
 	}
 }
 
-// noteCopyLost counts a copy that is dropped, if it is a held message.
-func (lc *lockedConn) noteCopyLost(out *outLink, settled, own bool) {
-	lc.r.noteLost(oneIf(out.holds(settled, own)))
-}
-
-// noteEncoded counts a copy that has entered the output buffer, if it is a held message.
-func (lc *lockedConn) noteEncoded(out *outLink, settled, own bool) {
-	if out.holds(settled || out.presettles, own) {
-		lc.output.encoded++
+// noteLostOn counts n held messages that a link drops. An edge router also reports those that end with a link
+// of its uplink, because no interior router can count them.
+func (lc *lockedConn) noteLostOn(out *outLink, n int) {
+	lc.r.noteLost(n)
+	if isReported := out.backlog != nil || out.rateLimited.Load(); out.closed && !isReported {
+		lc.reportUnsent(out.target, n)
 	}
 }
 
-// noteQueueLost counts the held messages in the queue of a link that is ending. An edge router also reports
-// those on its uplink, because a stopping interior router has taken their credit, and cannot count them.
-func (lc *lockedConn) noteQueueLost(out *outLink) {
-	n := out.countHeld()
-	lc.r.noteLost(n)
-	if isReported := out.backlog != nil || out.rateLimited.Load(); n > 0 && lc.isUplink() && !isReported {
-		lc.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: out.target, Count: uint64(n), Reason: "they had not been sent when their link on the uplink ended"})
+// noteOutputLost counts the held messages in the output buffers of a connection that has ended.
+func (lc *lockedConn) noteOutputLost() {
+	lc.r.noteLost(lc.output.unwritten())
+	lc.reportUnsent("", lc.output.unwritten())
+}
+
+// reportUnsent reports n held messages as dropped, if the connection is an uplink.
+func (lc *lockedConn) reportUnsent(to string, n int) {
+	if n > 0 && lc.isUplink() {
+		lc.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: to, Count: uint64(n), Reason: "they had not been sent when their link on the uplink ended"})
+	}
+}
+
+// noteUndeliverable counts a presettled message that has found no destination, if a stop is to blame. An edge
+// router also reports those that it drops between two uplinks, which no interior router can count.
+func (cr *connReader) noteUndeliverable(m *message) {
+	r := cr.r
+	r.noteLost(oneIf(r.stop.begun.Load() && m.isLostToStop()))
+	path := cmp.Or(m.in.beyond, m.to)
+	if path != nil && path.servedBeyond.Load() && m.refusal == nil && (m.to == nil || m.to.hasOneConsumerPerMessage()) {
+		r.NoteFailure(Failure{What: incident.MessagesDropped, Address: string(m.in.targetAddress), Reason: "the edge router had lost the uplink that led to their consumers"})
+	}
+}
+
+// noteCrossedDetach counts a presettled message that an edge router's uplink has sent to an address
+// before it has learned that the address's last consumer has left.
+func noteCrossedDetach(l *amqp.Link) {
+	if in, ok := l.Owner.(*inLink); ok && in.isEdgeProxy() {
+		in.conn.r.noteLost(1)
 	}
 }
 

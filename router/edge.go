@@ -145,6 +145,7 @@ func (e *edge) activate() {
 	e.missingLinks = 0
 	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
 		p.link.bindEntry(co.uplink.address, "", a, false)
+		co.uplink.address.servedBeyond.Store(true)
 	})
 	e.require(e.relay)
 	down := amqp.Raw(amqp.AppendSymbol(nil, capDownlink))

@@ -303,6 +303,7 @@ func (l *proxyLink) Lost(connection bool) {
 func (e *edge) setReachable(key address.Key, reachable bool) {
 	if p := e.proxies[e.core.table[key]]; p != nil {
 		p.reachable = reachable
+		p.a.servedBeyond.Store(reachable)
 		if !reachable {
 			delete(e.stale.addresses, p.a)
 		}

@@ -241,6 +241,9 @@ func (cr *connReader) countFailure(m *message) {
 	}
 	cr.countOffered(m, m.to)
 	cr.noteUnroutable(m, code == amqp.CodeRejected)
+	if m.settled {
+		cr.noteUndeliverable(m)
+	}
 	if m.to != nil && m.d != nil {
 		addOutcomes(&m.to.Outcomes, code, 1)
 	}

@@ -65,8 +65,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	linkIsEnding := out.closed || (out.isRouted() && out.pair.pendingDetach != nil)
 	if linkIsEnding || lc.dead {
 		o.span.noteDropped()
-		lc.noteCopyLost(out, o.settled, o.own)
-		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
+		lc.abandonCopy(o.copy, o.creditTo, o.settled, o.own, out, amqp.StateReleased, b)
 		return
 	}
 	tag := o.tag
@@ -99,15 +98,13 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		if o.tag != nil && o.via.feedsClient {
 			lc.noteReceipt(out, o.copy, o.tag)
 		}
-		lc.noteEncoded(out, o.settled, o.own)
-		lc.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
+		lc.finishSend(out, o.copy, o.settled, o.own, o.creditTo, o.arrivedAt, b)
 		return
 	}
 	if !lc.canQueue(o, b) {
 		o.span.noteDropped()
 		lc.noteLateWork(out, o.state)
-		lc.noteCopyLost(out, o.settled, o.own)
-		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
+		lc.abandonCopy(o.copy, o.creditTo, o.settled, o.own, out, o.memoryRefusal(), b)
 		lc.refreshQueueEnd(&out.link, b) // the message has not used its credit
 		return
 	}
@@ -208,8 +205,12 @@ func (lc *lockedConn) outputSpace(out *outLink) int { return lc.outputLimit(out)
 // finishSend accounts for a delivery whose last frame has been encoded. If settled is true, the
 // delivery was presettled and the credit creditTo returns. On a link that
 // presettles, the copy dc is reported as accepted. Otherwise the consumer is watched for an
-// outcome. at is the arrival time, in seconds on the router's clock.
-func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled bool, creditTo creditHold, at uint32, b *batch) {
+// outcome. own says that the message originates at this router, and at is its arrival time, in
+// seconds on the router's clock.
+func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled, own bool, creditTo creditHold, at uint32, b *batch) {
+	if out.holds(settled || out.presettles, own) {
+		lc.output.encoded++
+	}
 	if out.leadsToBroker() {
 		out.brokerLink.entry.noteMoved(b.now)
 	}
@@ -236,8 +237,10 @@ func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled bool, c
 
 // abandonCopy ends a copy that cannot be sent, for example because its link has closed (RT 2.9) or
 // there is no memory to queue it. It returns the credit creditTo. A presettled copy (settled) is
-// counted as dropped; otherwise dc is settled with outcome. dc may be nil.
-func (lc *lockedConn) abandonCopy(dc *deliveryCopy, creditTo creditHold, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
+// counted as dropped; otherwise dc is settled with outcome. dc may be nil. own says that the
+// message originates at this router.
+func (lc *lockedConn) abandonCopy(dc *deliveryCopy, creditTo creditHold, settled, own bool, out *outLink, outcome amqp.Raw, b *batch) {
+	lc.noteLostOn(out, oneIf(out.holds(settled, own)))
 	out.releaseLoad(dc)
 	b.releaseHold(creditTo)
 	if settled {
@@ -380,8 +383,7 @@ func (lc *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queu
 		if it.settled {
 			out.counts.Presettled++
 		}
-		lc.noteCopyLost(out, it.settled, it.own)
-		lc.abandonCopy(it.copy, it.creditTo, it.settled, out, amqp.StateReleased, b)
+		lc.abandonCopy(it.copy, it.creditTo, it.settled, it.own, out, amqp.StateReleased, b)
 	}
 	out.noteRemoved(n > 0)
 	return n
@@ -503,8 +505,7 @@ func (lc *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool 
 			return false
 		}
 	}
-	lc.noteEncoded(out, it.settled, it.own)
-	lc.finishSend(out, it.copy, it.settled, it.creditTo, it.arrivedAt, b)
+	lc.finishSend(out, it.copy, it.settled, it.own, it.creditTo, it.arrivedAt, b)
 	return true
 }
 

@@ -20,7 +20,6 @@ const unroutableInterval = int64(100 * time.Millisecond)
 // on an anonymous link. Such a failure leaves no state in a link or address for DetectProblems to
 // find.
 func (cr *connReader) noteUnroutable(m *message, rejected bool) {
-	cr.r.noteLost(oneIf(m.settled && cr.r.stop.begun.Load() && m.isLostToStop()))
 	next, misaddressed := &cr.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
 	isReportable := misaddressed || (rejected && !m.in.isInterRouter())
 	if !isReportable || m.in.control || cr.r.now() < next.Load() {

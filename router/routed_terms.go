@@ -87,8 +87,7 @@ func (lc *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) boo
 		out.abortStarted(it)
 	}
 	if it.copy != nil || it.settled { // otherwise the receiver has settled it
-		lc.noteCopyLost(out, it.settled, it.own)
-		lc.abandonCopy(it.copy, it.creditTo, it.settled, out, outcome, b)
+		lc.abandonCopy(it.copy, it.creditTo, it.settled, it.own, out, outcome, b)
 	}
 	if why, _ := amqp.DecodeRejected(outcome); it.settled {
 		lc.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})

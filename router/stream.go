@@ -124,8 +124,7 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	if out.closed || lc.dead {
 		s.dead = true
 		if o.kind == transferStreamStart { // otherwise closeOut handles the queued delivery
-			lc.noteCopyLost(out, o.settled, o.own)
-			lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
+			lc.abandonCopy(o.copy, o.creditTo, o.settled, o.own, out, amqp.StateReleased, b)
 		}
 		return
 	}
@@ -255,7 +254,7 @@ func (lc *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) boo
 		}
 	}
 	if s.ended {
-		lc.finishSend(out, head.copy, head.settled, head.creditTo, head.arrivedAt, b)
+		lc.finishSend(out, head.copy, head.settled, head.own, head.creditTo, head.arrivedAt, b)
 		lc.popQueue(out, b)
 		lc.sendQueued(out, b)
 	}
@@ -344,8 +343,7 @@ func (lc *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 		out.counts.Presettled++
 	}
 	if gone.copy != nil || gone.settled { // otherwise the receiver has settled it
-		lc.noteCopyLost(out, gone.settled, gone.own)
-		lc.abandonCopy(gone.copy, gone.creditTo, gone.settled, out, amqp.StateReleased, b)
+		lc.abandonCopy(gone.copy, gone.creditTo, gone.settled, gone.own, out, amqp.StateReleased, b)
 	}
 	lc.sendQueued(out, b)
 }

@@ -244,18 +244,59 @@ func TestStopWithoutHeldMessagesIsImmediate(t *testing.T) {
 	})
 }
 
-// CFG A28d: an edge router has no credit for a moment before its uplink closes, and reports the presettled messages that it then drops.
-func TestEdgeRouterReportsWhatWaitedForItsUplink(t *testing.T) {
-	t.Parallel()
-	Simulate(t, 20*time.Millisecond, func(t *Simulation) {
-		hub, site := startHubAndSite(t, 10, joinHub)
-		out, p := Reach(site.Connect(t), Named, hub.Connect(t).Receiver("a")), hub.Process.(*SimProcess)
-		time.AfterFunc(time.Second, p.Drain)
-		for c := (leaver{Session: out.Session}); !hasLostItsUplink(site); time.Sleep(10 * time.Millisecond) {
-			c.try(out, Text(""), Presettled)
+// sumOf adds up a column of the router's entities in which another attribute has the given value.
+func sumOf(t *Simulation, r *Router, entityType, column, attribute, value string) (sum int) {
+	for _, row := range r.Query(t, entityType, column, attribute) {
+		if row[attribute] == value {
+			n, _ := strconv.Atoi(fmt.Sprint(row[column]))
+			sum += n
 		}
-		<-p.Ended
-		ExpectEvent(t, site, "messages dropped", "uplink")
+	}
+	return sum
+}
+
+// CFG A28d: a hub drains while a client of its edge router streams presettled messages. Each arrives, or is reported as dropped.
+func TestEdgeRouterReportsWhatItDropsBetweenUplinks(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		for _, hasStandby := range []bool{false, true} {
+			t.Run(fmt.Sprint(kind, ", standby ", hasStandby), func(t *testing.T) {
+				Simulate(t, 20*time.Millisecond, func(t *Simulation) {
+					hub := Interior(t, "hub")
+					other, site := Interior(t, "other").Join(hub), Edge(t, "site").Join(hub)
+					if hasStandby {
+						site.Join(other)
+					}
+					Start(hub, site)
+					hub.AwaitNeighbours(site) // the first connection becomes the uplink
+					Start(other)
+					in, p := other.Connect(t).Receiver("a"), hub.Process.(*SimProcess)
+					in.AcceptAll()
+					time.Sleep(15 * time.Second)
+					sent := streamThroughStop(Reach(site.Connect(t), kind, in), Text(""), func() { p.Drain(); <-p.Ended })
+					if got, dropped := len(in.Unread()), sumOf(t, site, "event", "count", "what", "messages dropped"); got+dropped+p.ReportedLost() != sent || dropped == 0 {
+						t.Errorf("of %d messages, %d have arrived; the edge router reports %d, and the hub %d", sent, got, dropped, p.ReportedLost())
+					}
+				})
+			})
+		}
+	}
+}
+
+// CFG A28b: an edge router stops, and sends the last consumer of an address away. It counts the messages that were already on their way to it.
+func TestStopCountsWhatWasOnItsWayToAnEdgeRouter(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Millisecond, func(t *Simulation) {
+		hub, site := startHubAndSite(t, 10, joinHub)
+		in, p := site.Connect(t).Receiver("a"), site.Process.(*SimProcess)
+		in.AcceptAll()
+		out := Reach(hub.Connect(t), Named, in)
+		passedOn := func() int { return sumOf(t, hub, "router.address", "deliveriesEgress", "name", "M0a") }
+		before := passedOn()
+		streamThroughStop(out, Text(""), func() { p.Drain(); <-p.Ended })
+		if sent, got := passedOn()-before, len(in.Unread()); got == sent || got+p.ReportedLost() != sent {
+			t.Errorf("the hub has passed on %d messages, %d have arrived, and %d are reported as lost", sent, got, p.ReportedLost())
+		}
 	})
 }
 
