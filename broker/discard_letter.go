@@ -124,7 +124,9 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 	d.publishing++
 	x, original, size := topic.topic.newMatch(k, topic, &letter, ""), m.Payload, int(letter.Size)+len(m.Payload)
 	k.discards.reads.inFlight += size // the job holds the original and the dead letter, and no quota counts them
+	release := topic.topic.holdReaders(k)
 	k.turns.addJob(k, user, func(k *core, y yielder) {
+		defer release()
 		complete := x.run(k, y)
 		d.publishing--
 		switch _, exists := n.q.Get(seq); {
@@ -146,6 +148,7 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 // original is the payload that it has in n.
 func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
+	matched = topic.topic.applyRetention(k, letter, matched)
 	topic.enterTopic(k, letter, matched)
 	copies := newPublication(k, topic, letter, matched)
 	copies.noteFork(k, matched)

@@ -115,7 +115,7 @@ func (n *node) info(k *core) QueueInfo {
 	if i.FlowStopped || n.atCommonLimit || n.parked.awaitsBytes(n) {
 		i.FlowStopped = true
 		i.StoppedSince = n.flowChangedAt
-	} else if n.subscription.pausesForMemory() {
+	} else if n.subscription.pausesForMemory() || n.subscription.pausesForValue() {
 		i.FlowStopped = true
 		i.StoppedSince = n.subscription.topic.node.flowChangedAt
 	}
@@ -215,7 +215,7 @@ func (n *node) kind() Kinds {
 		return 0
 	case n.topic != nil:
 		return KindTopic
-	case n.subscription != nil:
+	case n.subscription != nil && !n.holdsRetained():
 		return KindSubscription
 	case n.role == queue.Log:
 		return KindSource
@@ -336,6 +336,7 @@ type TopicInfo struct {
 	QueueInfo
 	Subscriptions int
 	Published     uint64 // the number of messages published
+	Retained      int64  // the number of retained values, which Count omits
 }
 
 // SubscriptionInfo is the definition and statistics of a subscription, for management.
@@ -353,10 +354,14 @@ func (l List) Topics() (list []TopicInfo) {
 		if n.topic == nil {
 			return
 		}
-		i := TopicInfo{QueueInfo: n.info(k), Subscriptions: n.topic.count(), Published: n.topic.published}
+		i := TopicInfo{QueueInfo: n.info(k), Subscriptions: n.topic.countSubscribers(), Published: n.topic.published}
 		i.FlowStopped = n.flowStopped
 		for _, s := range n.topic.all() {
 			stats := s.q.Stats()
+			if s.holdsRetained() {
+				i.Retained = stats.Count
+				continue
+			}
 			i.Count = i.Count + stats.Count
 			i.Size = i.Size + stats.Size
 		}

@@ -59,6 +59,8 @@ func (n *node) checkEmpty(k *core) error {
 		return fmt.Errorf("the leader's store is damaged, so it cannot tell whether %q is empty: try again when it has resynced", n.q.Definition.Name)
 	case count == 0:
 		return nil
+	case n.topic != nil && n.topic.hasValues(k):
+		return &LossError{text: fmt.Sprintf("%s has %s in its retained values and subscriptions", n.describe(), countOf(count, "message"))}
 	case n.topic != nil:
 		return &LossError{text: fmt.Sprintf("the subscriptions of %s have %s", n.describe(), countOf(count, "message"))}
 	default:
@@ -98,8 +100,16 @@ var lossySettings = []lossySetting{
 	{[]string{"lastValueKey"}, false, func(_ *core, h *node, c *change) int64 {
 		if !c.setsKey() {
 			return 0
+		} else if h.holdsRetained() { // none of the values may have the new key
+			return h.q.Stats().Count
 		}
 		return max(0, h.q.Stats().Count+c.incoming.count-1)
+	}},
+	{[]string{"retain"}, true, func(_ *core, h *node, c *change) int64 {
+		if c.d.Topic.Retain || !h.holdsRetained() {
+			return 0
+		}
+		return h.q.Stats().Count
 	}},
 	{[]string{"slowSubscriberPolicy"}, false, func(_ *core, h *node, c *change) int64 {
 		s := h.q.Stats()
@@ -110,7 +120,7 @@ var lossySettings = []lossySetting{
 	}},
 	{[]string{"subscriptionExpirySeconds"}, false, func(_ *core, h *node, c *change) int64 {
 		from, to := c.was.Topic.ExpirySeconds, c.d.Topic.ExpirySeconds
-		if isSooner := to > 0 && (from == 0 || to < from); isSooner && h.isClientSubscription() && !h.hasConsumer() {
+		if isSooner := to > 0 && (from == 0 || to < from); isSooner && h.isClientSubscription() && !h.holdsRetained() && !h.hasConsumer() {
 			return h.q.Stats().Count
 		}
 		return 0

@@ -96,7 +96,7 @@ func (n *node) sendWithheld(k *core) {
 // count.
 func (n *node) hasHardLimit() bool {
 	d := n.q.Definition
-	return d.MaxCount > 0 && d.FlowStopCount == 0
+	return d.MaxCount > 0 && d.FlowStopCount == 0 && !d.Topic.Retain
 }
 
 // mayWait reports whether the link's latest message may wait for space in n, instead of getting the

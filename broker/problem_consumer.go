@@ -22,7 +22,7 @@ const (
 // queue's waypoint are not counted individually, and are detected only by their unsettled
 // deliveries.
 func (j *judgement) lacksConsumer() bool {
-	return !j.n.forwards && j.info.Consumers == 0 && j.info.Acquired == 0
+	return !j.n.forwards && !j.n.holdsRetained() && j.info.Consumers == 0 && j.info.Acquired == 0
 }
 
 // holds returns how many messages the consumer has neither settled nor committed, at least.

@@ -49,6 +49,10 @@ func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 		return nil
 	}
 	j := judgement{k: k, n: n, d: n.q.Definition, info: n.info(k), recent: n.recentTraffic(k), least: least}
+	if n.holdsRetained() { // its messages are meant to stay, and to expire
+		j.limit()
+		return j.found
+	}
 	j.settings()
 	j.delays()
 	full := j.limit()
@@ -128,6 +132,8 @@ func (j *judgement) label() string {
 	switch s := &j.d.Subscription; {
 	case j.n.topic != nil:
 		return "topic " + j.d.Name
+	case s.Retained:
+		return "store of retained values of topic " + s.Topic
 	case s.Topic == "":
 		return "queue " + j.d.Name
 	default:
@@ -213,6 +219,8 @@ func (j *judgement) limit() (full bool) {
 	}
 	j.add(problem.QueueFull, "queue-full", severity, "The %s is full: it holds %s (%s) and %s", j.label(), messages(i.Count), problem.Size(i.Size), state)
 	switch {
+	case j.n.holdsRetained():
+		j.advise("raise the topic's maxCount or maxSize, or purge values")
 	case i.Scheduled > i.Count/2:
 		j.advise("consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit")
 	case j.n.subscription != nil && j.lacksConsumer():
@@ -248,6 +256,8 @@ func (j *judgement) endOfPause() string {
 		return fmt.Sprintf(", until it holds fewer than %d (%s)", count, problem.LimitText("maxCount", d.MaxCount, "flowStopCount", d.FlowStopCount))
 	case d.FlowStopSize > 0 && j.info.Size >= size:
 		return fmt.Sprintf(", until it holds less than %s (%s)", problem.Size(size), problem.LimitText("maxSize", d.MaxSize, "flowStopSize", d.FlowStopSize))
+	case j.n.subscription.pausesForValue():
+		return fmt.Sprintf(", until it has space for the next value (maxCount %d, maxSize %d)", d.MaxCount, d.MaxSize)
 	case j.n.atCommonLimit:
 		return ", while its broker is short of memory (maxMemory)"
 	case j.n.subscription.pausesForMemory():

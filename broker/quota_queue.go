@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -188,7 +189,11 @@ func (k *core) classifyQueues() {
 	q.ForgetTemplates()
 	for name, n := range k.nodes {
 		d := n.onDemand
-		ofOperator := n.q.Definition.Waypoint && n.q.Definition.Subscription.Tenant == ""
+		owned := n
+		if n.holdsRetained() { // retained values belong to the owner of their topic
+			owned = cmp.Or(n.subscription.topic.node, n)
+		}
+		ofOperator := owned.q.Definition.Waypoint && owned.q.Definition.Subscription.Tenant == ""
 		candidate := d == nil && n.unclassified && n.role == queue.Live && !ofOperator && !n.isAnchor
 		if candidate && n.subscription != nil {
 			n.unclassified = false

@@ -36,6 +36,8 @@ type subscription struct {
 	createdAt       int64  // core.elapsed when the subscription was created or loaded
 	publishedBefore uint64 // the topic's count of published messages at createdAt
 
+	catchUpState
+
 	backlog        quota.Backlog
 	payer          string      // the user whose limit on selector evaluation per message applies to this subscription
 	missed         *amqp.Error // why it has missed a message, until a consumer is notified; it is not stored
@@ -76,6 +78,7 @@ func (s *subscription) service(k *core) {
 		n.updateCharge(k)
 	}
 	t := s.topic.node
+	s.catchUp(k)
 	s.short = s.isShortOfMemory(k, quota.Usage{})
 	if s.short {
 		s.logShortage(k)
@@ -91,6 +94,10 @@ func (s *subscription) service(k *core) {
 	}
 	s.setStopped(stopped)
 	s.audience.wakeTopics(k)
+	if n.holdsRetained() {
+		s.topic.serviceValues(k)
+		return
+	}
 	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !s.isAbandoned())
 	if inUse || s.storing || n.role != queue.Live { // while the creation is being stored, the consumer waits to attach
 		s.idleSince = 0
@@ -184,7 +191,7 @@ func (s *subscription) mayPauseForMemory() bool {
 // pausesForMemory reports whether s is a subscription that has paused its topic for lack of memory.
 // s may be nil.
 func (s *subscription) pausesForMemory() bool {
-	return s != nil && s.mayPauseForMemory() && (s.short || (s.topic.node.parked.awaitedSubscription() == s.n && !s.n.q.Stopped()))
+	return s != nil && s.mayPauseForMemory() && (s.short || (s.topic.node.parked.awaitedSubscription() == s.n && !s.n.q.Stopped() && !s.pausesForValue()))
 }
 
 // isShortOfMemory reports whether the subscription, with its usage increased by more, would be so

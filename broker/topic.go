@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/base/ordered"
 	"qdrouter/internal/selector"
 )
 
@@ -23,6 +24,7 @@ type topic struct {
 	own       audience
 	onlyOwn   [1]*audience // contains &own, so that topic.audiences can return it without allocating
 	wildcards []*audience
+	retained  retention
 	limiter   *audience     // the wildcard subscriptions that the publishers wait for, or nil; see awaitWildcard
 	place     *list.Element // the topic's position among those that wait for limiter, in limiter.wildcard.waiting
 	// wokenBy holds the wildcard subscriptions that have space again and have let this waiting
@@ -50,10 +52,11 @@ type topicIndex struct {
 	named      map[subscriptionKey]*node
 	ending     map[subscriptionKey]*node // the durable subscriptions whose deletion is not stored yet
 	wildcards  wildcardIndex
-	bypassed   map[*node]bool // declared subscriptions and wildcards that miss publishes routed to another broker
-	lastSerial uint64         // the latest subscription.serial that was assigned
-	lastShared uint64         // the last id given to a payload that subscriptions share (queue.Message.Shared)
-	matched    []*node        // reusable buffer for the result of topic.matchQuickly
+	retaining  ordered.Set[retainingTopic] // the topics that have retention.values
+	bypassed   map[*node]bool              // declared subscriptions and wildcards that miss publishes routed to another broker
+	lastSerial uint64                      // the latest subscription.serial that was assigned
+	lastShared uint64                      // the last id given to a payload that subscriptions share (queue.Message.Shared)
+	matched    []*node                     // reusable buffer for the result of topic.matchQuickly
 
 	track func(client, name string, exists bool) // see Options.TrackSubscriptions; may be nil
 }
@@ -99,6 +102,10 @@ func (x *topicIndex) add(k *core, n *node) {
 		if s.Name != "" && !s.Declared {
 			x.setNamed(keyOf(s), n)
 		}
+		if s.Retained {
+			t.retained.values = n
+			x.retaining.Add(retainingTopic{t})
+		}
 	}
 }
 
@@ -121,6 +128,11 @@ func (x *topicIndex) remove(k *core, n *node) {
 		if key := keyOf(&n.q.Definition.Subscription); x.named[key] == n {
 			x.setNamed(key, nil)
 		}
+		if t.retained.values == n {
+			t.retained.values = nil
+			x.retaining.Delete(t.name)
+			t.retained.wakeReaders(k)
+		}
 		if t.node != nil {
 			t.retryAt = 0
 			t.node.schedule(k)
@@ -142,6 +154,9 @@ func (t *topic) deleteSubscriptions(k *core) {
 // restarts their expiry timers. It stops at the first update that fails or is not done. Unless it
 // fails, call it again until it is done.
 func (t *topic) updateSubscriptions(k *core, d *queue.Definition) (done bool, err error) {
+	if values := t.retained.values; values != nil && !d.Topic.Retain {
+		values.delete(k)
+	}
 	for _, s := range t.all() {
 		s.subscription.stopExpiry()
 		s.schedule(k)

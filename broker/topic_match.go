@@ -101,6 +101,11 @@ func (t *topic) newMatch(k *core, n *node, m *queue.Message, publisher string) *
 	return &match{m: *m, publisher: publisher, audiences: t.audiences(k, n), lastSerial: k.topics.lastSerial}
 }
 
+// isOutdated reports whether the search is complete, and a subscription was created after its start.
+func (x *match) isOutdated(k *core) bool {
+	return len(x.untested)+len(x.audiences) == 0 && x.lastSerial < k.topics.lastSerial
+}
+
 // omitAfter leaves out the subscriptions that were created after the one with that serial.
 func (x *match) omitAfter(serial uint64) { x.lastSerial = serial }
 

@@ -179,6 +179,7 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 // queues count against no quota.
 func (t *topic) addSubscription(k *core, n *node, d *queue.Definition, creator *quota.Account) (made *node, e *amqp.Error) {
 	first := !t.subscribed
+	d.CatchUp = t.firstPosition(k, &d.Subscription)
 	if creator == nil {
 		made, e = k.declare(d)
 	} else if made, e = k.createOnDemand(d, nil, creator); e == nil {

@@ -71,10 +71,22 @@ func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 		return done
 	}
 	a := &p.messages[0]
-	if a.match == nil {
+	if a.match == nil || (t.retained.values != nil && a.match.isOutdated(k)) { // a new subscription may have read the values without this one
 		a.match = t.newMatch(k, n, &a.m, a.l.container)
 	}
 	x := a.match
+	done := t.publishMatch(k, y, n, x)
+	if x.admitted {
+		k.turns.awaitStore(k, y)
+	}
+	return done
+}
+
+// publishMatch completes the match x of the topic's oldest waiting message, and enqueues its copies.
+// It reports whether the message no longer waits.
+func (t *topic) publishMatch(k *core, y yielder, n *node, x *match) bool {
+	defer t.holdReaders(k)()
+	p := &n.parked
 	if !x.run(k, y) {
 		return false
 	}
@@ -87,7 +99,6 @@ func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 	x.inJob = false
 	if x.admitted {
 		t.proposeCopies(k, y, n, x, accept)
-		k.turns.awaitStore(k, y)
 	}
 	return done
 }

@@ -183,6 +183,11 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 	if !fail && t.failure != nil {
 		fail, err = true, t.failure
 	}
+	for n := range t.queues {
+		if n.topic != nil {
+			defer n.topic.holdReaders(k)()
+		}
+	}
 	acks := t.takeAcks(k, y)
 	if !fail {
 		err = t.fanOut(k, y)

@@ -26,6 +26,9 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 			publishes = true
 			s.count = 0
 			s.size = 0
+			if e := n.topic.ensureValues(k, n); e != nil {
+				return &amqp.Error{Condition: queuelink.Rollback, Description: e.Description, Info: e.Info}
+			}
 		}
 	}
 	if !publishes {
@@ -83,6 +86,7 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
 	}
+	matched = p.n.topic.applyRetention(k, &p.m, matched)
 	copies := newPublication(k, p.n, &p.m, matched)
 	for _, n := range matched {
 		k.work++

@@ -6,6 +6,8 @@ import "slices"
 var topicSettings = []Attribute{
 	{Name: "slowSubscriberPolicy", Type: Enum, Enum: []string{"block", "drop"}, Wire: "string", Default: "block", Create: true, Update: true,
 		Description: "behaviour when a subscription is full. block: pause publishers, and apply limitPolicy to a message that does not fit every subscription; drop: the full subscription loses the message, and counts it in discardsOverflow"},
+	{Name: "retain", Type: Boolean, Wire: "boolean", Default: false, Create: true, Update: true,
+		Description: "whether the topic keeps the newest message for each value of its lastValueKey, and starts every new subscription with them. These retained values have the topic's limits and TTL, and a full topic pauses its publishers"},
 	{Name: "subscriptionExpirySeconds", Type: Integer, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "time without a consumer after which a durable subscription is deleted with its messages. It starts again when the broker starts or fails over. 0 means never"},
 }
@@ -37,6 +39,8 @@ var topicTypes = []EntityType{
 				Description: "number of client links that publish to the topic"},
 			{Name: "msgDepth", Type: Integer, Wire: "ulong", Graph: true, Head: "msgs", Format: Grouped,
 				Description: "total number of messages in the topic's subscriptions"},
+			{Name: "retainedCount", Type: Integer, Wire: "ulong", Graph: true,
+				Description: "number of retained values. BROWSE and PURGE of the type queue reach them by the topic's name"},
 			{Name: "msgTotalPublished", Type: Integer, Wire: "ulong", Graph: true, Head: "in", Format: Grouped, Counter: true,
 				Description: "total number of messages published, including those that matched no subscription"},
 			{Name: "flowStopped", Type: Boolean, Wire: "boolean", Head: "stopped",

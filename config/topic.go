@@ -20,7 +20,7 @@ func setTopic(d *queue.Definition, e *Entity) error {
 	if !e.isTopic() {
 		return nil
 	}
-	d.Topic = queue.Topic{Enabled: true, Drop: e.Str("slowSubscriberPolicy") == "drop", ExpirySeconds: e.Int("subscriptionExpirySeconds")}
+	d.Topic = queue.Topic{Enabled: true, Drop: e.Str("slowSubscriberPolicy") == "drop", ExpirySeconds: e.Int("subscriptionExpirySeconds"), Retain: e.Bool("retain")}
 	d.Lifetime = queue.Manual
 	if e.IsTemplate() {
 		d.Lifetime = queue.WithoutLinks
@@ -29,6 +29,21 @@ func setTopic(d *queue.Definition, e *Entity) error {
 		if d.Topic.Drop && e.IsGiven(name) && e.Int(name) != 0 {
 			return attrErrorf(e.Type, name, "%s has no effect with slowSubscriberPolicy drop, which never pauses publishers", name)
 		}
+	}
+	return checkRetain(d, e)
+}
+
+// checkRetain refuses the settings with which a topic could not give every subscription the current value of each key.
+func checkRetain(d *queue.Definition, e *Entity) error {
+	const needless = "a subscription holds one message for each key, so an absent one takes no more space than the retained values"
+	switch {
+	case !d.Topic.Retain:
+	case d.LastValueKey == "":
+		return attrErrorf(e.Type, "retain", "retain needs a lastValueKey: set it to the application property that identifies a value")
+	case d.Topic.Drop:
+		return attrErrorf(e.Type, "retain", "slowSubscriberPolicy drop would lose values, so remove it: %s", needless)
+	case d.Ring:
+		return attrErrorf(e.Type, "retain", "limitPolicy ring would lose values, so remove it: %s", needless)
 	}
 	return nil
 }
@@ -39,6 +54,7 @@ func TopicAttributes(d *queue.Definition, broker *Entity) map[string]any {
 	attrs := maps.Clone(e.Attrs)
 	maps.DeleteFunc(attrs, func(name string, _ any) bool { return !e.IsGiven(name) })
 	attrs["slowSubscriberPolicy"], attrs["subscriptionExpirySeconds"] = SlowSubscriberPolicy(d), d.Topic.ExpirySeconds
+	attrs["retain"] = d.Topic.Retain
 	return attrs
 }
 

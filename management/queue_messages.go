@@ -5,6 +5,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/internal/queuelink"
 )
 
 // This file has the operations that remove or move a queue's messages.
@@ -18,7 +19,7 @@ type messageRequest struct {
 	args      map[string]any
 }
 
-// messageOp is queueOp for an operation that takes a selection.
+// messageOp builds an operation on a selection of the messages of a queue, or of a topic's retained values.
 func messageOp(op string, do func(*Agent, messageRequest) (any, error)) coreOp {
 	return func(a *Agent, k *entityKind, req *Request) (any, error) {
 		body, _ := req.bodyMap(false)
@@ -27,17 +28,36 @@ func messageOp(op string, do func(*Agent, messageRequest) (any, error)) coreOp {
 				return nil, badRequest("'%s' is in the body of the request, but arguments belong in its application properties", name)
 			}
 		}
-		return queueOp(op, func(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
+		run := func(b *broker.Broker, name string, args map[string]any) (any, error) {
 			from, _ := args["from"].(int64)
 			position, _ := args["position"].(int64)
 			s := broker.Selection{From: queue.Seq(from), Position: queue.Seq(position)}
 			s.Selector, _ = args["selector"].(string)
 			s.Fingerprint, _ = args["fingerprint"].(string)
 			s.Limited = s.Selector != "" && tenantSpace(req) != ""
-			return do(a, messageRequest{req, b, q.Definition.Name, s, args})
-		})(a, k, req)
+			return do(a, messageRequest{req, b, name, s, args})
+		}
+		args, err := parseArguments(k, op, req)
+		if err != nil {
+			return nil, err
+		}
+		q, b, err := a.findQueue(req)
+		if err == nil {
+			return run(b, q.Definition.Name, args)
+		}
+		t, b, noTopic := a.findTopic(a.kindOf(longTopic), req)
+		switch reply, isForValues := repliesWithoutValues[op]; {
+		case noTopic != nil || !t.Definition.Topic.Retain || !isForValues:
+			return nil, err
+		case t.retained == 0:
+			return reply, nil
+		}
+		return run(b, queuelink.RetainedName(t.Definition.Name), args)
 	}
 }
+
+// repliesWithoutValues has the operations that take a topic's name for its retained values, and their replies if it has none.
+var repliesWithoutValues = map[string]any{"BROWSE": amqp.List{}, "PURGE": amqp.Map{{Key: "purged", Value: int64(0)}}}
 
 // selectionArguments are the names of the arguments that choose among a queue's messages: those of PURGE, except count.
 var selectionArguments = func() (names []string) {

@@ -74,6 +74,7 @@ var queueMetrics = []nodeMetric[broker.QueueInfo]{
 var topicMetrics = []nodeMetric[broker.TopicInfo]{
 	{"qdr_topic_subscriptions", "durable and non-durable subscriptions to the topic", false, func(t *broker.TopicInfo) float64 { return float64(t.Subscriptions) }},
 	{"qdr_topic_messages", "messages in all subscriptions to the topic", false, func(t *broker.TopicInfo) float64 { return float64(t.Count) }},
+	{"qdr_topic_retained", "values that the topic retains for new subscriptions", false, func(t *broker.TopicInfo) float64 { return float64(t.Retained) }},
 	{"qdr_topic_flow_stopped", "1 while a subscription pauses the topic's publishers", false, func(t *broker.TopicInfo) float64 { return oneIf(t.FlowStopped) }},
 	{"qdr_topic_published_total", "messages published to the topic", true, func(t *broker.TopicInfo) float64 { return float64(t.Published) }},
 }
@@ -83,7 +84,7 @@ func appendQueueSamples(samples []web.Sample, name string, queues []broker.Queue
 	var temporary, transient, lasting []*broker.QueueInfo
 	for i := range queues {
 		switch q := &queues[i]; {
-		case q.Definition.Topic.Enabled:
+		case q.Definition.Topic.Enabled, q.Definition.Subscription.Retained:
 		case isTemporary(q):
 			temporary, transient = append(temporary, q), append(transient, q)
 		case q.Definition.Subscription.Topic != "" && !q.Definition.Subscription.Durable:

@@ -112,7 +112,7 @@ func (q *Queue) checkLimitsFor(v Value, size uint32) Verdict {
 // FitsValue returns whether a last-value queue has space for a message, in place of the one that it
 // replaces.
 func (q *Queue) FitsValue(m *Message) Verdict {
-	if q.Definition.Ring || q.Definition.checkLimits(q.count, q.size, m.Size) == OK {
+	if q.Definition.Ring || q.Definition.checkLimits(q.count, q.size, m.Size) == OK || q.deletes(m.Payload) {
 		return OK
 	}
 	return q.checkLimitsFor(q.ValueOfNew(m), m.Size)
@@ -122,6 +122,24 @@ func (q *Queue) FitsValue(m *Message) Verdict {
 func (q *Queue) Replaces(m *Message) (Message, bool) {
 	old, _ := q.newestOf(q.ValueOfNew(m))
 	return q.Get(old)
+}
+
+// deletes reports whether q holds retained values, and a payload deletes one.
+func (q *Queue) deletes(payload []byte) bool {
+	return q.Definition.Subscription.Retained && q.state.Deletes(payload)
+}
+
+// replace appends the operations that remove the message which the new message s replaces. If s
+// deletes a retained value, it leaves too. While that value may be among the unscanned messages, Scan
+// removes both.
+func (q *Queue) replace(b []Op, s Seq, v Value, payload []byte) []Op {
+	switch {
+	case !q.deletes(payload):
+		return q.Remove(b, q.addValue(s, v), Replaced)
+	case q.HasUnscanned():
+		return b
+	}
+	return q.Remove(q.Remove(b, q.addValue(s, v), Replaced), s, Replaced)
 }
 
 // addValue records that the last-value key property of message s has the value v. If another has it
@@ -180,7 +198,7 @@ func (q *Queue) HasUnscanned() bool {
 }
 
 // Scan builds the index of a last-value queue: it reads the key property of up to most messages,
-// and calls remove for each message that a newer one replaces. It stops early at a payload that is
+// and calls remove for each message that a newer one replaces, or that is no value to retain. It stops early at a payload that is
 // not in memory, and then reports that it is missing; see [Queue.MissingForScan]. HasUnscanned must
 // be true.
 func (q *Queue) Scan(most int, remove func(Seq)) (scanned int, missing bool) {
@@ -196,6 +214,7 @@ func (q *Queue) Scan(most int, remove func(Seq)) (scanned int, missing bool) {
 				return scanned, true
 			}
 			v := q.valueOf(b.payload(i))
+			isNoValue := q.deletes(b.payload(i)) || (q.Definition.Subscription.Retained && v == Value{})
 			if b.entries[i].state&enqueuing == 0 {
 				q.maybeEvict(b, i)
 			}
@@ -203,6 +222,9 @@ func (q *Queue) Scan(most int, remove func(Seq)) (scanned int, missing bool) {
 				if older := q.addValue(s, v); older != 0 {
 					remove(older)
 				}
+			}
+			if isNoValue {
+				remove(s)
 			}
 		}
 		x.unscanned = s + 1

@@ -166,6 +166,7 @@ type Definition struct {
 	LastValueKey string       `json:",omitzero" since:"4"` // the application property by whose value messages replace older ones
 	Backoff      Backoff      `json:",omitzero" since:"3"`
 	Forward      Forward      `json:",omitzero" since:"5"`
+	CatchUp      *CatchUp     `json:",omitzero" since:"6"` // nil unless the queue is a subscription that lacks retained values
 
 	Lifetime Lifetime
 	Waypoint bool // the hosting router sends messages for the address of the queue's name to the queue

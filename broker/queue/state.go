@@ -34,6 +34,10 @@ type State struct {
 	// replaces an older one with the same hash. With nil there are no last-value queues.
 	ValueOf func(payload []byte, d *Definition) Value
 
+	// Deletes reports whether a payload deletes the retained value of its key, instead of replacing it.
+	// It must be set if a queue has [Subscription.Retained].
+	Deletes func(payload []byte) bool
+
 	sharedValues map[sharedKey]Value // caches the results of Queue.ValueOfNew for the copies of a published message
 
 	skipped  int // messages skipped since Refresh

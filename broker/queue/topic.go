@@ -4,8 +4,9 @@ package queue
 // them to its subscriptions, which have the other settings of its definition.
 type Topic struct {
 	Enabled       bool
-	Drop          bool  `json:",omitempty"` // a full subscription loses messages instead of blocking publishers
-	ExpirySeconds int64 `json:",omitempty"` // how long a durable subscription may be without a consumer; 0 = no limit
+	Drop          bool  `json:",omitempty"`          // a full subscription loses messages instead of blocking publishers
+	ExpirySeconds int64 `json:",omitempty"`          // how long a durable subscription may be without a consumer; 0 = no limit
+	Retain        bool  `json:",omitzero" since:"6"` // new subscriptions start with the newest message of each value of LastValueKey
 }
 
 // Subscription is the part of a definition that makes the queue a subscription to a topic.
@@ -22,7 +23,16 @@ type Subscription struct {
 	Wildcard bool   `json:",omitzero" since:"4"` // it gets the messages of all topics that match Topic
 	Within   uint16 `json:",omitzero" since:"4"` // the matching topics must also start with the first Within bytes of Topic
 
+	Retained bool `json:",omitzero" since:"6"` // it has no consumers, and holds its topic's retained values
+
 	Selector string `json:",omitempty"`
+}
+
+// A CatchUp is the position of a subscription that has yet to get some retained values. It has had
+// those of the topics whose names sort before Topic, and those of Topic below the number Next.
+type CatchUp struct {
+	Topic string
+	Next  Seq
 }
 
 // ForSubscription returns the definition of the queue that holds a subscription to the topic d.
@@ -32,7 +42,9 @@ func (d Definition) ForSubscription(name string, s Subscription) Definition {
 	}
 	d.Name, d.Topic, d.Subscription, d.Waypoint, d.Lifetime = name, Topic{}, s, s.Declared, Manual
 	d.Role, d.Feed, d.Claims, d.Missing, d.Until, d.Came = Live, Feed{}, false, 0, 0, nil
-	if !s.Durable {
+	if s.Retained { // each subscription discards its own copy
+		d.DeadLetterAddress, d.ExpiryAddress = NoDeadLetters, ""
+	} else if !s.Durable {
 		d.Durable, d.Events, d.Lifetime = false, NoEvents, WithoutLinks
 	}
 	return d

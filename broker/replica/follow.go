@@ -429,7 +429,7 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	if theirs.Events == queue.Enqueues {
 		if q == nil {
 			d := f.localDefinition(theirs)
-			d.Events, d.Role, d.Feed = queue.NoEvents, queue.Live, queue.Feed{}
+			d.Events, d.Role, d.Feed, d.CatchUp = queue.NoEvents, queue.Live, queue.Feed{}, nil
 			if f.Bridge.Definition.Bridge.Connector == "" {
 				d.Waypoint = false // within one router network, the address leads to the source's queue
 			}

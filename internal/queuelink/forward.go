@@ -15,7 +15,7 @@ import (
 const propertyForward amqp.Symbol = "qd.forward"
 
 // WithForward adds the property that marks the link of a queue with forwardTo. The target's broker
-// repeats it in its attach response to agree. origin is the [HopOf] the address to which the source
+// has it in its attach response to agree, with a number that changes if the target is replaced. origin is the [HopOf] the address to which the source
 // queue's messages were sent. In the response to a consumer, the property means that the consumer's
 // queue forwards its messages.
 func WithForward(properties amqp.Raw, origin uint64) amqp.Raw {

@@ -146,6 +146,10 @@ func Identifier(text string) string {
 // queue with such a name.
 const SubscriptionMark = "/$sub/"
 
+// RetainedName returns the name of the queue that holds a topic's retained values. The name of a
+// client's subscription has one more slash.
+func RetainedName(topic string) string { return topic + SubscriptionMark + "$retained" }
+
 // SubscriptionName returns the name of the subscription that a link asks for. The links of a shared
 // subscription differ after a '|'.
 func SubscriptionName(linkName string, s *amqp.Source) string {

@@ -69,12 +69,18 @@ func (s *Set[T]) Delete(key string) {
 }
 
 // WithPrefix yields the items whose keys start with prefix, in order.
-func (s *Set[T]) WithPrefix(prefix string) iter.Seq[T] {
+func (s *Set[T]) WithPrefix(prefix string) iter.Seq[T] { return s.From(prefix, prefix) }
+
+// IsEmpty reports whether the set has no items.
+func (s *Set[T]) IsEmpty() bool { return len(s.runs) == 0 }
+
+// From yields the items whose keys start with prefix and do not sort before first, in order.
+func (s *Set[T]) From(first, prefix string) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		if len(s.runs) == 0 {
 			return
 		}
-		r, i, _ := s.find(prefix)
+		r, i, _ := s.find(max(first, prefix))
 		for _, run := range s.runs[r:] {
 			whole := strings.HasPrefix(run[len(run)-1].Key(), prefix) // then the other keys need not be read
 			for _, item := range run[i:] {

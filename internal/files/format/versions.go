@@ -2,7 +2,7 @@ package format
 
 // Queues is the highest version of definitions, operations, the store's file and its journals that this release reads and writes.
 // CONTRIBUTING.md describes how to add one.
-const Queues = 5
+const Queues = 6
 
 // Records is the highest version of the contents of a broker's "$qd." records that this release reads and writes. Raise it when a
 // record gets content that this release would misread, and give only such a record the new number.
@@ -20,4 +20,5 @@ const Changes = 1
 //	3  entries and snapshots may have shared payloads, topics and the queue settings of format 3
 //	4  definitions may have the settings of format 4
 //	5  definitions may have the settings of format 5
-const Cluster = 5
+//	6  definitions may have the settings of format 6
+const Cluster = 6

@@ -47,7 +47,7 @@ func dropsMore(was, d *queue.Definition) bool {
 	dropsAtLimit := func(d *queue.Definition) bool { return d.Ring || d.Topic.Drop }
 	switch {
 	case dropsAtLimit(d) && (!dropsAtLimit(was) || isLower(was.MaxCount, d.MaxCount) || isLower(was.MaxSize, d.MaxSize)):
-	case d.LastValueKey != "" && d.LastValueKey != was.LastValueKey:
+	case d.LastValueKey != "" && d.LastValueKey != was.LastValueKey, was.Topic.Retain && !d.Topic.Retain:
 	case isLower(was.Topic.ExpirySeconds, d.Topic.ExpirySeconds), isLower(was.MaxTTL, d.MaxTTL), isLower(was.DefaultTTL, d.DefaultTTL):
 	case d.DeadLetterAddress == queue.NoDeadLetters && was.DeadLetterAddress != queue.NoDeadLetters:
 	case d.ExpiryAddress == "" && was.ExpiryAddress != "":
