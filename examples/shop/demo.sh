@@ -59,8 +59,9 @@ until_true 30 why
 why
 
 say "meanwhile the centre publishes new prices, which the other shops get at once"
-at centre send prices "price of tea: 3.20" "price of milk: 1.10"
-for shop in shop2 shop3; do at "$shop" receive "$shop.prices::till" --count 2; done
+at centre send prices "price of tea: 3.20" --properties '{"article": "tea"}'
+at centre send prices "price of milk: 1.10" --properties '{"article": "milk"}'
+for shop in shop2 shop3; do at "$shop" receive "$shop.prices" --count 2; done
 
 say "the centre gives every shop a queue for returns, in serial 2 of the shared file"
 sed 's/serial: 1/serial: 2/' "$conf/network.conf" >network.conf
@@ -80,9 +81,9 @@ show_rollout "serial 2: 4 routers"
 say "the centre has each sale once, in order"
 at centre receive sales --count 3
 
-say "each price has crossed the link once; the till and the shelf labels both get it"
-at shop1 receive shop1.prices::till --count 2
-at shop1 receive shop1.prices::shelf --count 2
+say "each price has crossed the link once; every till that subscribes starts with all of them"
+at shop1 receive shop1.prices --count 2
+at shop1 receive shop1.prices --count 2
 
 say "shop1 uses its new queue"
 at shop1 send shop1.returns "a broken teapot"

@@ -212,7 +212,32 @@ var storedFeatures = []storedFeature{{
 		b.send("mixed", "first", "unflagged", "unflagged-large", "last")
 	},
 	check: func(b storedBroker) { b.expect("mixed", "first", "unflagged", "unflagged-large", "last") },
+}, {
+	name:  "retained values, and a subscription that has yet to get some",
+	since: [3]int{6, 6, 6},
+	early: func(b storedBroker) {
+		b.MustCreate("topic", "rates", Attributes{"retain": true, "lastValueKey": "symbol"})
+		b.send("rates", "a1", "b1", "c1")
+		b.send("rates", largeValues...)
+		slow := DialAs(b.T, b.router.Clients, "slow").Session().Receiver("rates", DurableSubscriber("rates"))
+		slow.ExpectAttached()
+		slow.Conn.Close()
+	},
+	late: func(b storedBroker) { b.send("rates", "a2") },
+	check: func(b storedBroker) {
+		b.send("rates", "b2")
+		fresh := b.session.Receiver("rates", WithSelector("size < 100"))
+		fresh.ExpectOnly("rates/c1", "rates/a2", "rates/b2")
+		slow := DialAs(b.T, b.router.Clients, "slow").Session().Receiver("rates", DurableSubscriber("rates"))
+		slow.AcceptAll()
+		if got := slow.Receive(len(largeValues) + 5); got[len(got)-2].Body() != "rates/a2" || got[len(got)-1].Body() != "rates/b2" {
+			b.T.Errorf("the slow subscriber has got %.20q", Bodies(got))
+		}
+	},
 }}
+
+// largeValues are more bytes than a subscription takes ahead of its consumer.
+var largeValues = strings.Fields("A-large B-large C-large D-large E-large F-large G-large H-large I-large J-large K-large L-large M-large N-large O-large P-large")
 
 const (
 	never       = 1 << 30

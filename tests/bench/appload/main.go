@@ -5,6 +5,7 @@
 //
 // It prints "ready" when the pattern is set up, and "done" after the last operation and the receipt of its message. Each time it then waits
 // for a line of input, so that the caller can read the servers' counters. It uses the queues "durable" and "other", and leaves them empty.
+// The pattern retained instead prints the times that retainedValues describes.
 package main
 
 import (
@@ -40,9 +41,13 @@ var patterns = map[string]pattern{
 
 func main() {
 	flag.Parse()
+	if flag.Arg(0) == "retained" && flag.NArg() == 2 {
+		retainedValues(flag.Arg(1))
+		return
+	}
 	run := patterns[flag.Arg(0)]
 	if run == nil || flag.NArg() != 2 {
-		log.Fatal("usage: appload [options] synchronous|transaction|link|connection|consumer|temporary HOST:PORT")
+		log.Fatal("usage: appload [options] synchronous|transaction|link|connection|consumer|temporary|retained HOST:PORT")
 	}
 	input := bufio.NewScanner(os.Stdin)
 	run(flag.Arg(1), func(operations ...func()) {

@@ -38,6 +38,10 @@ func main() {
 		serveInput(flag.Arg(0), flag.Arg(1))
 		return
 	}
+	if *retained {
+		retainedValues(flag.Arg(0), flag.Arg(1))
+		return
+	}
 	elapsed, err := run(flag.Arg(0), flag.Arg(1))
 	if err != nil {
 		log.Fatal(err)
