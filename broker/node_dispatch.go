@@ -135,8 +135,8 @@ type wakeTimer struct {
 	due   int64 // the due time that it is set for, in Unix milliseconds; 0 = it has fired
 }
 
-// maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because due times follow the
-// wall clock, which can jump.
+// maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because the timer stands still
+// while the machine is suspended.
 const maxWakeInterval = 10_000
 
 // wakeDelayed makes the delayed messages that are due available, removes expired ones, and sets the

@@ -12,8 +12,8 @@ import (
 
 // The broker keeps its own records as queues that have the role queue.Counting, because every
 // release can store and replicate those: the store's id, the commit journal and its copy, the
-// applied sections, the templates, the counters of bridges, the ledger, the owners of queues and a
-// handover. Their nodes are in core.records, where no client, template or management request looks.
+// applied sections, the templates, the counters of bridges, the ledger, the owners of queues, the
+// steps of the clock and a handover. Their nodes are in core.records, where no client, template or management request looks.
 // A change to their contents needs a new version: see [format.Records].
 
 func isRecord(d *queue.Definition) bool { return d.Role == queue.Counting }

@@ -3,6 +3,7 @@ package payload
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 
 	"qdrouter/amqp"
@@ -82,4 +83,43 @@ func AsDurable(payload []byte) []byte {
 	}
 	h.Durable = true
 	return append(h.Append(nil), payload[s.Header.End:]...)
+}
+
+// StateTTL gives a message that has only an absolute-expiry-time a ttl too, if its remaining time at now
+// fits that field. A broker with another clock can then tell when it expires (QUEUE 14.7).
+func StateTTL(m *queue.Message, now int64) {
+	if m.Expires == 0 || m.Lacks&queue.ExpiryFields != 0 || m.Expires-now > math.MaxUint32 {
+		return
+	}
+	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true) // Parse has checked it
+	if hasTTL, hasTime := statesExpiry(m.Payload, &s); hasTTL || !hasTime {
+		return
+	}
+	var h amqp.Header
+	if s.Header.Present() {
+		_, _ = h.Decode(m.Payload[s.Header.Start:s.Header.End])
+	}
+	h.TTL = amqp.Some(uint32(max(0, m.Expires-now)))
+	m.Payload = append(h.Append(nil), m.Payload[s.Header.End:]...)
+	m.Size = uint32(len(m.Payload))
+}
+
+// FollowTTL makes a forwarded message that has just arrived expire by its ttl alone. If its
+// absolute-expiry-time is more than tolerance milliseconds earlier, that is corrected too, because clients
+// such as Qpid JMS discard a message that looks expired.
+func FollowTTL(m *queue.Message, tolerance int64) {
+	if m.Expires == 0 {
+		return
+	}
+	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true) // Parse has checked it
+	ttl, hasTTL := listField(m.Payload, s.Header, fieldTTL).Int()
+	if !hasTTL {
+		return
+	}
+	stated := m.Expires
+	if m.Expires = m.Arrived + ttl; m.Expires-stated > tolerance {
+		b := appendWithField(slices.Clone(m.Payload[:s.Properties.Start]), s.Properties.Value(m.Payload), fieldExpiryTime, amqp.Timestamp(m.Expires))
+		m.Payload = append(b, m.Payload[s.Properties.End:]...)
+		m.Size = uint32(len(m.Payload))
+	}
 }

@@ -122,7 +122,7 @@ func (p *SimProcess) BeforeSync() error {
 	return nil
 }
 
-// WallClock returns the time of a cluster member's machine.
+// WallClock returns the time of the machine, as its brokers see it.
 func (p *SimProcess) WallClock() time.Time {
 	return time.Now().Add(time.Duration(p.Router.Skew.Load()))
 }

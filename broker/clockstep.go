@@ -1,0 +1,106 @@
+package broker
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// Messages have their expiry and due times by the wall clock, because those must last through a
+// restart. When that clock is stepped, the broker moves the times with it (QUEUE 13.8).
+
+// clockStepsName is the record that has a storedStep for each step and each durable queue whose
+// expiry times have moved.
+const clockStepsName = queuelink.InternalPrefix + "clock-steps"
+
+// A storedStep lets a restarted broker or a new leader move the expiry times of a queue again.
+type storedStep struct {
+	Queue []byte // see ownerKey
+	queue.ClockStep
+}
+
+// readClock updates k.now and k.elapsed, and follows a step of the clock.
+func (k *core) readClock() {
+	now := time.Now()
+	k.elapsed = now.Sub(k.startTime).Milliseconds()
+	switch {
+	case k.cluster != nil:
+		now = k.cluster.TimeAt(now)
+	case k.opts.Clock != nil:
+		now = k.opts.Clock()
+	}
+	k.now = now.UnixMilli()
+	if by, latest := k.clockSteps.Note(k.now, k.elapsed); by != 0 && !k.closed {
+		k.followClockStep(queue.ClockStep{By: by, Latest: latest})
+	}
+}
+
+// followClockStep moves the times of all messages, except those of replicas, which follow the clock of
+// another site.
+func (k *core) followClockStep(step queue.ClockStep) {
+	k.opts.Logf("broker %s: the clock has been set by %v; times to live and delays keep their length", k.opts.Name, time.Duration(step.By)*time.Millisecond)
+	for _, n := range k.nodes {
+		if n.role == queue.Live && !n.storeFailed(k) {
+			n.followClockStep(k, step)
+		}
+	}
+	txns := []map[string]*txn{}
+	for c := range k.conns {
+		txns = append(txns, c.txns)
+	}
+	for _, c := range k.clients.byKey {
+		txns = append(txns, c.txns)
+	}
+	for _, open := range txns {
+		for t := range maps.Values(open) {
+			for _, p := range t.messages {
+				step.MoveTimes(&p.m)
+			}
+		}
+	}
+}
+
+func (n *node) followClockStep(k *core, step queue.ClockStep) {
+	step.Until = n.q.Next()
+	if n.q.MoveExpiries(step) > 0 {
+		k.storeClockStep(n, step)
+		n.schedule(k)
+	}
+	if n.q.NextWake() != 0 {
+		k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.MoveDelays(ops, step) })
+	}
+	if n.wake != nil {
+		n.wake.due = 0 // it is a time of the clock before the step
+	}
+	for i := range n.parked.messages {
+		step.MoveTimes(&n.parked.messages[i].m)
+	}
+}
+
+func (k *core) storeClockStep(n *node, step queue.ClockStep) {
+	if k.store != nil && n.q.Definition.Durable && k.nodes[clockStepsName] == nil {
+		k.appendToRecord(clockStepsName, appendJSON(nil, storedStep{ownerKey(n.q), step}))
+	}
+}
+
+// recoverClockSteps moves the expiry times of the queues that have just been loaded, by the steps that
+// the clock has made since their messages arrived. It removes the entries that move nothing.
+func (k *core) recoverClockSteps() error {
+	entries := map[queue.Seq][]byte{}
+	err := k.readRecord(clockStepsName, func(seq queue.Seq, entry []byte) { entries[seq] = slices.Clone(entry) })
+	for _, seq := range slices.Sorted(maps.Keys(entries)) {
+		var s storedStep
+		_ = json.Unmarshal(entries[seq], &s) // a damaged entry names no queue
+		n := k.nodeWithKey(s.Queue)
+		if n == nil || n.q.MoveExpiries(s.ClockStep) == 0 {
+			k.records[clockStepsName].removeMessage(k, seq, true, queue.Taken)
+		} else if n.q.Next() < s.Until { // a crash has freed numbers that the entry covers
+			k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.Advance(ops, s.Until-1) })
+		}
+	}
+	return err
+}
