@@ -39,6 +39,16 @@ func (k *core) readClock() {
 	}
 }
 
+// steadyTime returns a time in nanoseconds that no step of the clock changes. It is never 0.
+func (k *core) steadyTime() int64 { return k.startTime.UnixNano() + int64(time.Since(k.startTime)) }
+
+// Now returns the broker's time in Unix milliseconds, which in a cluster is the median of the members' clocks.
+func (b *Broker) Now() int64 {
+	k := b.lock()
+	defer k.unlock()
+	return k.now
+}
+
 // followClockStep moves the times of all messages, except those of replicas, which follow the clock of
 // another site.
 func (k *core) followClockStep(step queue.ClockStep) {

@@ -421,7 +421,7 @@ type claimant struct {
 	user     string
 	sponsor  string        // distinguishes the users of a restricted edge router from all others
 	instance string        // distinguishes connections that have claimed the same client id; "" = no claim
-	since    int64         // when the client attached, in Unix nanoseconds; 0 = it takes nothing over
+	since    int64         // when the client attached, as a core.steadyTime; 0 = it takes nothing over
 	router   routerProcess // the run of the client's router; zero for a direct client
 	resumes  bool          // a router is reattaching the client's link after losing its link to this broker
 }
@@ -436,11 +436,12 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 		s := queuelink.ParseSubscriber(a.Properties)
 		who.sponsor = s.Sponsor
 		who.instance = s.Instance
-		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // Qpid Dispatch would pass on Since unchecked; see grantFor
-			who.since = s.Since
+		isChecked := a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find // Qpid Dispatch would pass on Since unchecked; see grantFor
+		if isChecked && s.Since != 0 {
+			who.since = k.steadyTime() - int64(s.AgeAt(time.Now()))
 		}
 	} else if n := k.topics.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {
-		who.since = time.Now().UnixNano()
+		who.since = k.steadyTime()
 	}
 	return who
 }

@@ -119,6 +119,8 @@ var routerTypes = []EntityType{
 				Description: "path of the state file, which exists only in a network with embedded brokers. Null if the router keeps none"},
 			{Name: "stateFileError", Type: String, Wire: "string", Nullable: true, New: true,
 				Description: "why the router cannot keep that file up to date. Null if it can"},
+			{Name: "clockMs", Type: Integer, Wire: "long", New: true,
+				Description: "time on the router's clock, in milliseconds since 1970"},
 			{Name: "sharedSerial", Type: Integer, Wire: "ulong", Nullable: true, New: true, Head: "Shared Serial",
 				Description: "serial of the shared file that the router has applied. 0 while it has none, and null without a sharedConfiguration section"},
 			{Name: "sharedError", Type: String, Wire: "string", Nullable: true, New: true,

@@ -78,6 +78,7 @@ var routerColumns = columns[routerView]{
 	"eventsForgotten":    func(r *routerView) any { return r.evictedEvents },
 	"stateFile":          func(r *routerView) any { return orNull(r.stateFile) },
 	"stateFileError":     func(r *routerView) any { return orNull(r.stateFileError) },
+	"clockMs":            func(*routerView) any { return time.Now().UnixMilli() },
 	"sharedSerial":       func(r *routerView) any { return r.sharedSerial },
 	"sharedError":        func(r *routerView) any { return orNull(r.sharedError) },
 }

@@ -69,7 +69,7 @@ type store struct {
 	unapplied  map[sectionID]bool // sections that could not be applied in full
 	unremoved  []change           // removals that have failed; the next reload repeats them
 	waiting    waitingChanges
-	fileReadAt int64 // when the queue and replication sections were read, in milliseconds since 1970
+	fileReadAt time.Time // when the queue and replication sections were read
 }
 
 func newStore() store {

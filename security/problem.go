@@ -65,7 +65,11 @@ func (p *Profile) DetectProblems(name string, raise problem.Raise) {
 		case now.Before(c.NotBefore) || c.NotAfter.Sub(now) < urgentExpiry:
 			severity = problem.Critical
 		}
-		raise(problem.CertificateExpiry.New(severity, name+" "+certs.Shown(c.Certificate), "%s (%s %s of sslProfile %s)", problem.Capitalize(text), c.attr, c.file, name))
+		found := problem.CertificateExpiry.New(severity, name+" "+certs.Shown(c.Certificate), "%s (%s %s of sslProfile %s)", problem.Capitalize(text), c.attr, c.file, name)
+		if now.Before(c.NotBefore) {
+			found = found.Advising("check this machine's clock, which shows " + now.UTC().Format(time.DateOnly))
+		}
+		raise(found)
 	}
 }
 

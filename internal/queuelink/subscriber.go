@@ -1,6 +1,8 @@
 package queuelink
 
 import (
+	"time"
+
 	"qdrouter/amqp"
 )
 
@@ -8,6 +10,7 @@ import (
 // subscription (QUEUE 7.10 to 7.12).
 type Subscriber struct {
 	Since int64 // when the client attached, in Unix nanoseconds; 0 = the link takes no subscription over
+	Now   int64 // when the router made this statement, by the same clock; 0 = unknown
 	Grant Grant
 	// Sponsor keeps the clients of an edge router that policy restricts from taking over the durable
 	// subscriptions of users with the same name elsewhere. The interior router sets it to a hash of
@@ -28,7 +31,20 @@ const propertySubscriber amqp.Symbol = "qd.subscriber"
 
 // AddTo returns link properties with s added, in place of any other.
 func (s Subscriber) AddTo(properties amqp.Raw) amqp.Raw {
-	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes, s.Stolen, s.Instance, s.Listed, s.SponsorListed})
+	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes, s.Stolen, s.Instance, s.Listed, s.SponsorListed, s.Now})
+}
+
+// longestTransit is more than an attach takes to reach its broker.
+const longestTransit = 30 * time.Second
+
+// AgeAt returns how long ago the client attached, for a reader whose clock shows now. While the
+// clocks agree, that includes the time for which the attach was on its way. Otherwise it is the age
+// that the client's router has measured.
+func (s Subscriber) AgeAt(now time.Time) time.Duration {
+	if stated := time.Unix(0, s.Now); s.Now != 0 && now.Sub(stated).Abs() > longestTransit {
+		return max(0, stated.Sub(time.Unix(0, s.Since)))
+	}
+	return now.Sub(time.Unix(0, s.Since))
 }
 
 // WithoutSubscriber returns link properties without the [Subscriber] property.
@@ -42,7 +58,7 @@ func ParseSubscriber(properties amqp.Raw) Subscriber {
 	f := propertyFields(properties, propertySubscriber)
 	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2)),
 		Copy: field[bool](f, 3), Resumes: field[bool](f, 4), Stolen: field[bool](f, 5), Instance: Identifier(field[string](f, 6)),
-		Listed: field[bool](f, 7), SponsorListed: field[bool](f, 8)}
+		Listed: field[bool](f, 7), SponsorListed: field[bool](f, 8), Now: field[int64](f, 9)}
 	if len(f) > 1 {
 		if grant, ok := f[1].(int64); ok && grant >= int64(Literal) && grant <= MaxWildcardBytes {
 			s.Grant = Grant(grant)

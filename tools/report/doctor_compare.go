@@ -6,7 +6,7 @@ import (
 	"qdrouter/management/client/compare"
 )
 
-// compareRouters reports what no router can see alone: copied stores, split durable subscriptions, and members of a
+// compareRouters reports what no router can see alone: copied stores, wrong clocks, split durable subscriptions, and members of a
 // cluster that admit different clients.
 func (x *healthCheck) compareRouters() {
 	x.run(func() string {
@@ -18,6 +18,15 @@ func (x *healthCheck) compareRouters() {
 		x.applies = compared
 		x.addCompared(found)
 		return "store ids are unique"
+	})
+	x.run(func() string {
+		var clocks []compare.Clock
+		for _, s := range x.net.routers {
+			clocks = append(clocks, s.clock...)
+		}
+		x.applies = len(clocks) > 1
+		x.addCompared(compare.Clocks(clocks))
+		return "the routers agree on the time"
 	})
 	x.run(func() string {
 		var owners []compare.Owner

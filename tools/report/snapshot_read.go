@@ -2,6 +2,7 @@ package report
 
 import (
 	"slices"
+	"time"
 
 	"qdrouter/internal/relevance"
 	"qdrouter/management/client/compare"
@@ -47,7 +48,9 @@ func (a *routerAnswer) read(schemas *schemaCache, only string) {
 		return found
 	}
 	a.connections = query("connection", slices.Concat(peerAttributes, trafficAttributes)...)
+	asked := time.Now()
 	a.self = query("router")
+	a.clock = compare.ClockOf(a.router, a.self.first().number(compare.ClockAttribute), asked, time.Now())
 	if a.err == nil {
 		a.lacks, a.err = schemas.missingTypes(a.routerView, a.self)
 	}

@@ -19,11 +19,12 @@ func (n *network) compareRouters(all map[string]*polledRouter) {
 	var (
 		stores   []compare.Store
 		owners   []compare.Owner
+		clocks   []compare.Clock
 		clusters compare.Clusters
 		found    []compare.Finding
 	)
 	for _, r := range routers {
-		stores = append(stores, r.stores...)
+		stores, clocks = append(stores, r.stores...), append(clocks, r.clock...)
 		owners = append(owners, r.settings.owners...)
 		if r.member != nil {
 			found = append(found, clusters.Add(r.member)...)
@@ -31,7 +32,7 @@ func (n *network) compareRouters(all map[string]*polledRouter) {
 	}
 	copied, _ := compare.StoreIDs(stores)
 	split, _ := compare.SubscriptionOwners(owners)
-	n.addFindings(slices.Concat(copied, split, found, n.compareAddresses(routers), n.compareForwardTargets(all)))
+	n.addFindings(slices.Concat(copied, split, found, compare.Clocks(clocks), n.compareAddresses(routers), n.compareForwardTargets(all)))
 }
 
 // compareAddresses returns the disagreements about addresses and their sections, and notes the

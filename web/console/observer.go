@@ -441,6 +441,7 @@ func (o *observer) poll(ctx context.Context, r *polledRouter) error {
 	o.mu.Lock()
 	expectBrokers := len(r.brokers) > 0 || r.polls%brokerProbePeriod == 0
 	o.mu.Unlock()
+	asked := time.Now()
 	t, err := queryTables(ctx, r.agent, r.unsupported)
 	if err != nil {
 		return err
@@ -466,6 +467,9 @@ func (o *observer) poll(ctx context.Context, r *polledRouter) error {
 	o.changed = o.changed || r.polls < 2 || r.pollError != ""
 	r.pollError, r.isForbidden, r.settings = "", false, settings
 	r.update(t, sampled)
+	forEachRecord(t.router, func(self record) {
+		r.clock = compare.ClockOf(r.id, self.number(compare.ClockAttribute), asked, sampled)
+	})
 	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + t.storage.rows() + len(r.failed) + settings.averageRows()
 	all := time.Duration(0)
 	for _, r := range o.routers {
@@ -505,7 +509,7 @@ type tables struct {
 // instead.
 var wantedColumns = map[string][]string{
 	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount", "linkRouteCount",
-		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures", "sharedSerial", "sharedError", "defaultDistribution"},
+		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures", "sharedSerial", "sharedError", "defaultDistribution", compare.ClockAttribute},
 	"connection": {"identity", "container", "host", "user", "role", "dir", "active", "sasl", "isEncrypted", "sslProto", "uptimeSeconds", "lastDlvSeconds", "properties",
 		"slowedBy", "restricted", "tokenSecondsLeft", "roundTripMicroseconds", "sentBytesPerSecond", "receivedBytesPerSecond", "queueingDelayMicroseconds", "saturated"},
 	"router.link": {"identity", "linkType", "linkDir", "owningAddr", "connectionId", "capacity", "undeliveredCount", "unsettledCount", "deliveryCount",

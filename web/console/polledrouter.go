@@ -55,6 +55,7 @@ type polledRouter struct {
 	problems    []problem.Listed
 	settings    routerSettings // only a visit changes it, so a visit may read it without the lock
 	stores      []compare.Store
+	clock       []compare.Clock
 	member      *compare.Member // nil unless the router is a member of a cluster
 	storage
 }

@@ -1,5 +1,5 @@
 // Package compare finds the faults that no router can see alone: routers that disagree about an
-// address, copied stores, routers that split a broker's durable subscriptions, and members of a
+// address, copied stores, wrong clocks, routers that split a broker's durable subscriptions, and members of a
 // cluster that admit different clients (MG 18).
 //
 // qdstat and the web console query the routers in their own ways, and pass the answers to this
@@ -32,6 +32,7 @@ type Kind string
 const (
 	AddressDiffers     Kind = "address-differs"
 	AutoLinkMissing    Kind = "autolink-missing"
+	ClockDiffers       Kind = "clock-differs"
 	RouteBypassed      Kind = "link-route-bypassed"
 	SharedName         Kind = "forward-shards"
 	StoreCopied        Kind = "store-copied"
@@ -43,6 +44,7 @@ const (
 var remedies = map[Kind]string{
 	AddressDiffers:  "give every router the same address sections; a changed waypoint applies to the links that attach afterwards",
 	AutoLinkMissing: "restore the router that has that autoLink, if any, or else add it",
+	ClockDiffers:    "synchronize its clock, on which certificates, tokens and the absolute times of messages depend",
 	RouteBypassed:   "add that linkRoute, and let the client attach again",
 	SharedName:      "give each site's queues and topics their own names",
 	StoreCopied:     "stop the copy's clients, back it up with qdcluster --backup, and restore it with qdcluster store --restore",

@@ -8,6 +8,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // A Store is the broker that a plan is for. It is a single broker or its cluster's leader.
@@ -16,6 +17,7 @@ type Store struct {
 	Clustered bool
 	Defaults  Defaults // the broker's present ones
 	Record    string   // the last result of [Plan.Record] that the broker has stored; "" = none
+	Now       int64    // the broker's time, in Unix milliseconds; 0 = unknown
 }
 
 // A Plan is one start, reload or retry at one broker.
@@ -30,9 +32,12 @@ type Plan struct {
 	queues        map[string]*Queue // the broker's queues by name; nil until [Plan.stored] reads them
 }
 
-// NewPlan returns a plan for a file that was read at readAt, in Unix milliseconds.
+// NewPlan returns a plan for a file that was read at readAt, in Unix milliseconds of the broker's time.
 func NewPlan(h Host, s Store, readAt int64) *Plan {
 	r := parseRecord(s.Record)
+	if s.Now != 0 && r.ReadAt > s.Now+timing.ClockTolerance.Milliseconds() { // the clocks have been set back since, and every file would count as older
+		r.ReadAt = 0
+	}
 	if s.Defaults != nil && !slices.ContainsFunc(r.Defaults, func(d Defaults) bool { return maps.Equal(d, s.Defaults) }) {
 		r.Defaults = append(r.Defaults, s.Defaults)
 	}

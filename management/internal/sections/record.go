@@ -16,7 +16,7 @@ type record struct {
 	// Failed has the result of attemptOf for the sections that could not be applied. The next start or leader that has such a section tries
 	// again, unless a request has changed its queue since.
 	Failed map[string]string `json:"failed,omitempty"`
-	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
+	// ReadAt is when the last edit was read from a file, in milliseconds since 1970 by the cluster's time. Members that read their files before
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
 

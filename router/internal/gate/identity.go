@@ -105,7 +105,8 @@ func (s *statement) confineSubscriber() {
 		}
 	}
 	if s.Trust.IsConfined() && who.Since != 0 {
-		who.Since, who.Sponsor = min(who.Since, s.now.UnixNano()), s.mark[:32]
+		who.Now, who.Sponsor = s.now.UnixNano(), s.mark[:32]
+		who.Since = who.Now - int64(min(max(stated.AgeAt(s.now), 0), time.Duration(who.Now-1)))
 	}
 	if id := queuelink.ParseTopicClient(s.attach.Properties).Container; s.Trust.IsConfined() && s.attach.Role == amqp.RoleReceiver && id != "" {
 		who.SponsorListed = s.Rights.ClientIDs != nil && s.MayHoldClientID(id)

@@ -122,3 +122,29 @@ func TestForwardedMessageKeepsItsTimeToLive(t *testing.T) {
 		}
 	}
 }
+
+// An edit is applied under a fast clock. After its correction, a further edit arrives by a restart of all members.
+func TestEditUnderAFastClockBlocksNoLaterOne(t *testing.T) {
+	t.Parallel()
+	for _, allAreWrong := range []bool{false, true} {
+		Simulated(t, fmt.Sprint("all clocks ", allAreWrong), func(t *Simulation) {
+			limited := func(count int) string { return Section("queue", Attributes{"name": "limited", "maxCount": count}) }
+			c, _ := StartClusterAndAccess(t, limited(10))
+			leader := c.AwaitLeader()
+			if setClocks(30*day, leader); allAreWrong {
+				setClocks(30*day, c.Members...)
+			}
+			time.Sleep(10 * time.Second)
+			c.ReloadLeaderLast(leader, func(r *Router) { r.ReplaceSection(limited(10), limited(15)) })
+			leader.Agent(t).Await("queue", "limited", Attributes{"maxCount": 15})
+			setClocks(0, c.Members...)
+			time.Sleep(10 * time.Second)
+			for _, r := range c.Members {
+				r.Process.Terminate(t)
+				r.ReplaceSection(limited(15), limited(20))
+			}
+			Start(c.Members...)
+			c.AwaitLeader().Agent(t).Await("queue", "limited", Attributes{"maxCount": 20})
+		})
+	}
+}
