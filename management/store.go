@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/config"
