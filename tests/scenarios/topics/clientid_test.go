@@ -253,6 +253,34 @@ func TestClientIDThroughFailoverAndDrain(t *testing.T) {
 	})
 }
 
+// QUEUE 10.3: a broker's first or last topic does not change the registrar, whose successor would not know the holder for a moment.
+func TestClientIDWhileTopicsAreCreatedAndDeleted(t *testing.T) {
+	t.Parallel()
+	const latency = 50 * time.Millisecond
+	Simulate(t, latency, func(t *Simulation) {
+		a := Interior(t, "A", StoreSection(t), QueueSection("jobs"))
+		b := Interior(t, "B", StoreSection(t), TopicSection("news")).Join(a)
+		c := Interior(t, "C").Join(b)
+		Start(a, b, c)
+		a.AwaitOnline(b)
+		c.AwaitOnline(a)
+		c.AwaitOnline(b)
+		holder, agent := ClaimID(t, c.Clients, "billing").ExpectHolder(), a.Agent(t)
+		for _, rival := range []*Router{a, b} {
+			for delay := time.Duration(0); delay <= 6*latency; delay += latency {
+				for _, operation := range []string{"CREATE", "DELETE"} {
+					var request sync.WaitGroup
+					request.Go(func() { agent.Must(operation, "topic", "events", nil) })
+					time.Sleep(delay)
+					ClaimID(t, rival.Clients, "billing").ExpectIDRefused()
+					request.Wait()
+				}
+			}
+		}
+		holder.ExpectHolder()
+	})
+}
+
 // claimAs is ClaimID for a user.
 func claimAs(t *Simulation, port int, user, id string, options ...func(*amqp.Open)) *Conn {
 	t.Helper()
