@@ -28,8 +28,11 @@ func (r *Router) nextTick(c *Conn) int64 {
 // waited too long behind blocked transfers. It returns the next deadline, or 0 for none. Times are
 // nanoseconds on the router's clock.
 func (c *Conn) tick(now int64) (next int64) {
-	if c.abortReason.Load() != nil { // the close frame was not written in time
-		c.wire.Cut()
+	if c.abortReason.Load() != nil {
+		if at := c.cutAt.Load(); now < at { // another deadline has woken the connection
+			return at
+		}
+		c.wire.Cut() // the close frame was not written or answered in time
 		return 0
 	}
 	if why := c.idleTimeoutReason(now); why != "" {
@@ -89,7 +92,7 @@ const frameIdleTimeouts = 10
 // (CFG L10). It returns the deadline for writing that frame.
 func (c *Conn) closeTimedOut(why string, now int64) (next int64) {
 	e := &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: why}
-	c.abortReason.Store(e)
+	next = c.abortAt(now+int64(closeWait), e)
 	b := c.r.newBatch()
 	lc := c.lock()
 	lc.eng.Close(e)
@@ -100,5 +103,13 @@ func (c *Conn) closeTimedOut(why string, now int64) (next int64) {
 	if stuck {
 		c.wire.Cut()
 	}
-	return now + int64(closeWait)
+	return next
+}
+
+// abortAt records why the router ends the connection, and the time from which tick cuts its socket.
+// It returns that time, for which the caller must set the connection's timer.
+func (c *Conn) abortAt(at int64, why *amqp.Error) int64 {
+	c.cutAt.Store(at) // first, because tick reads it once there is a reason
+	c.abortReason.Store(why)
+	return at
 }

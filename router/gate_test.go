@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -70,12 +71,16 @@ func TestAdmissionRefused(t *testing.T) {
 		t.Errorf("the log says %q", lines)
 	}
 
-	w := newWire() // a peer that never answers
+	w, refusedAt := newWire(), g.r.now() // a peer that never answers
 	c := g.r.NewConn(connOptions(g), w)
 	c.Begin()
 	c.Input(amqp.AppendFrame(nil, 0, 0, &amqp.Open{ContainerID: "mute"}))
 	c.End()
-	if c.tick(g.r.now()); !w.cut {
+	next := c.tick(refusedAt) // for any other deadline of the connection
+	if w.cut || next < refusedAt+int64(closeWait) || next > g.r.now()+int64(closeWait) {
+		t.Errorf("before the peer could answer, cut is %v and the next tick is after %v, want false and %v", w.cut, time.Duration(next-refusedAt), closeWait)
+	}
+	if c.tick(next); !w.cut {
 		t.Error("a refused peer that never answers was not disconnected")
 	}
 	c.Done()
