@@ -34,6 +34,21 @@ func LimitUnread(p *Pipe, limited bool) {
 	c.changed.Broadcast()
 }
 
+// CloseTogether closes pipes as the end of a process does: once the end of any is visible, none accepts a write.
+// Concurrent calls must not share a pipe.
+func CloseTogether(pipes []*Pipe) {
+	for _, p := range pipes {
+		p.out.mu.Lock()
+		p.out.writerClosed = true
+	}
+	for _, p := range pipes {
+		p.out.mu.Unlock()
+	}
+	for _, p := range pipes {
+		p.Close()
+	}
+}
+
 // A pipeBuffer is one direction of a pipe.
 type pipeBuffer struct {
 	mu           sync.Mutex

@@ -1,6 +1,10 @@
 package simnet
 
-import "time"
+import (
+	"time"
+
+	"qdrouter/internal/base/socket"
+)
 
 // Paths selects the directions in which a fault applies, by the names of the sending and the receiving host.
 type Paths func(from, to string) bool
@@ -119,17 +123,19 @@ func (h *Host) Crash() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h.crashed.Store(true)
+	var ends []*socket.Pipe
+	for c := range n.conns {
+		if c.from == h {
+			ends = append(ends, c.outer[0])
+		}
+		if c.to == h {
+			ends = append(ends, c.outer[1])
+		}
+	}
+	socket.CloseTogether(ends) // the process keeps running, and must not react on one connection to the end of another
 	for _, l := range n.listeners {
 		if l.host == h {
 			l.close()
-		}
-	}
-	for c := range n.conns {
-		if c.from == h {
-			c.outer[0].Close()
-		}
-		if c.to == h {
-			c.outer[1].Close()
 		}
 	}
 }

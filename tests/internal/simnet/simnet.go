@@ -80,24 +80,7 @@ type conn struct {
 // An endpoint is a host's end of a connection. Servers expect TCP addresses.
 type endpoint struct {
 	*socket.Pipe
-	host          *Host
 	local, remote net.Addr
-}
-
-// Write implements net.Conn. A process goes on running while [Host.Crash] closes its connections, and must not react to that on the others.
-func (e endpoint) Write(b []byte) (int, error) {
-	if e.host.crashed.Load() {
-		return 0, net.ErrClosed
-	}
-	return e.Pipe.Write(b)
-}
-
-// TryWrite is Write without waiting.
-func (e endpoint) TryWrite(b []byte) (int, error) {
-	if e.host.crashed.Load() {
-		return 0, net.ErrClosed
-	}
-	return e.Pipe.TryWrite(b)
 }
 
 // LocalAddr implements net.Conn.
@@ -148,8 +131,8 @@ func (n *Network) connect(from *Host, l *listener) net.Conn {
 	n.relays.Go(func() { n.relay(c, c.from, c.to, nearInner, farInner) })
 	n.relays.Go(func() { n.relay(c, c.to, c.from, farInner, nearInner) })
 	caller := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
-	l.pending <- endpoint{far, l.host, l.address, caller}
-	return endpoint{near, from, caller, l.address}
+	l.pending <- endpoint{far, l.address, caller}
+	return endpoint{near, caller, l.address}
 }
 
 type listener struct {

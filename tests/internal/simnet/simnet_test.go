@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"qdrouter/internal/base/socket"
 )
 
 const (
@@ -57,6 +59,38 @@ func TestWhatArrivesAndWhen(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A crashed host keeps running. What it writes on one connection when it sees the end of another must not arrive.
+func TestCrashedHostCannotReact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := New(latency)
+		defer n.Close()
+		a, l := n.Host("a"), listen(t, n.Host("b"))
+		var near, far []net.Conn
+		for range 2000 {
+			c, err := a.Dial(t.Context(), address)
+			if err != nil {
+				t.Fatal(err)
+			}
+			peer, _ := l.Accept()
+			near, far = append(near, c), append(far, peer)
+		}
+		for i, c := range near {
+			other := socket.New(near[(i+1)%len(near)]) // as a router writes
+			go func() {
+				io.ReadAll(c)
+				other.TryWrite([]byte("reaction"))
+			}()
+		}
+		synctest.Wait()
+		a.Crash()
+		for _, c := range far {
+			if got, _ := io.ReadAll(c); len(got) > 0 {
+				t.Fatalf("%q has arrived from the crashed host", got)
+			}
+		}
+	})
 }
 
 func listen(t *testing.T, h *Host) net.Listener {
