@@ -1,16 +1,9 @@
 package router
 
-import (
-	"slices"
+import "slices"
 
-	"qdrouter/router/internal/budget"
-)
-
-// While memory is short, a client's large backlog is slowed either by its session window or by a pause
-// of its reader (RT F63). The window hides none of the client's outcomes, but a closing
-// client discards the messages that wait for it. The sender of a presettled message would never learn of
-// that loss. So the router leaves a presettled message to the pause if a pause can stop it, and the
-// message is then "covered". This file decides which messages are covered.
+// This file records for each session whether the messages of a read are "covered": left to a pause, so that the
+// session's window stays open (RT F63). [budget.Path] has the rule.
 
 // mayCloseWindow reports whether the current read has had a message of the session that is not covered. Only the
 // reader may call it.
@@ -21,39 +14,32 @@ func (s *session) mayCloseWindow() bool {
 // coverStreams records the streams among some of the client's transfers that are not covered. addPath must
 // have seen the transfers. No connection may be locked.
 func (cr *connReader) coverStreams(transfers []outTransfer) {
-	var covered *stream
+	var previous *stream
 	for i := range transfers {
 		o := &transfers[i]
 		s := o.stream
-		if s == nil || s == covered || s.from.conn != cr.Conn || s.from.sess.streams.isUncovered {
-			continue
-		}
-		if s.wasPresettled && o.isCleared && cr.mayPauseFor(o.out) && !cr.uploadsBeside(s.from) {
-			covered = s
-		} else {
+		switch {
+		case s == nil || s == previous || s.from.conn != cr.Conn:
+		case o.isCleared:
+			cr.cover(&path{in: s.from, out: o.out, hasUnsettled: !s.wasPresettled})
+			previous = s
+		default: // the stream is on no path
 			s.from.sess.streams.isUncovered = true
 		}
 	}
 }
 
-// mayPauseFor reports whether the client would be paused if the backlog of streams on out had no space. No
-// connection may be locked.
-func (cr *connReader) mayPauseFor(out *outLink) bool {
-	hasStopped := out.conn.lock().hasStopped(out, cr.b.now)
-	out.conn.unlock()
-	return !hasStopped && cr.consumption(cr.b.now).AllowsPause(budget.StreamBacklog)
+// cover lets the session's window close, unless the bytes of p are left to a pause. Another upload of the client can
+// prevent that pause, because a backlog may need the rest of its message. No connection may be locked.
+func (cr *connReader) cover(p *path) {
+	w := &p.in.sess.streams
+	w.isUncovered = w.isUncovered || !p.describe(cr.b.now).KeepsWindowOpen() ||
+		slices.ContainsFunc(cr.arrivingStreams(), func(s *stream) bool { return s.from != p.in })
 }
 
-// uploadsBeside reports whether another of the client's senders than in is streaming a message. The client may
-// then not be paused, because a backlog may need the rest of that message. No connection may be locked.
-func (cr *connReader) uploadsBeside(in *inLink) bool {
-	return slices.ContainsFunc(cr.arrivingStreams(), func(s *stream) bool { return s.from != in })
-}
-
-// coverOutbox records a message for the outbox of qe if it is not covered. in is the message's sender. The
-// client's connection must be locked.
-func (lc *lockedConn) coverOutbox(in *inLink, qe *queueEnd, isPresettled bool, now int64) {
-	if !isPresettled || !qe.isMoving(now) || !lc.consumptionAt(now).AllowsPause(budget.NoOutcomes) {
-		in.sess.streams.isUncovered = true
+// markCovered marks the paths whose sessions have had only covered messages in the current read.
+func markCovered(paths []path) {
+	for i := range paths {
+		paths[i].isCovered = !paths[i].in.sess.mayCloseWindow()
 	}
 }

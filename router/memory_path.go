@@ -8,8 +8,8 @@ import (
 	"qdrouter/router/internal/slowconsumer"
 )
 
-// This file decides whether the path of a client's message is moving but has no space, so that the
-// message must wait in the client's reader (RT F94a, F94b). Package budget has the levels.
+// This file gathers the facts about the path of a client's message, from which [budget.Path] decides whether the
+// client is paused and whether its session window may close (RT F63, F94a, F94b).
 
 // A path is where some bytes from one of a client's senders are about to go.
 type path struct {
@@ -17,13 +17,12 @@ type path struct {
 	out   *outLink
 	bytes int
 
-	inFlight      int  // how much the bytes add to their sender's flight
-	isLocal       bool // the bytes count against this router's memory if out cannot send them
-	hasWhole      bool // some of the bytes belong to a message that is not streamed
-	hasPresettled bool // some of the bytes for a queue belong to a presettled message
-	// replacesWindow is set if the bytes are covered (memory_cover.go). The client is then paused as soon as memory is
-	// tight and the backlog is large, so that it takes no more of the memory that other clients need.
-	replacesWindow bool
+	inFlight int  // how much the bytes add to their sender's flight
+	isLocal  bool // the bytes count against this router's memory if out cannot send them
+	hasWhole bool // some of the bytes belong to a message that is not streamed
+
+	hasPresettled, hasUnsettled, isCovered bool // see [budget.Path]
+
 	// buffer is set if the bytes are to enlarge the buffer of an incomplete message. The message has
 	// no link yet, so out is the link whose backlog is expected to free the memory.
 	buffer *budget.Account
@@ -39,68 +38,71 @@ func hasFullPath(paths []path, ahead int, now int64) bool {
 	return slices.ContainsFunc(paths, func(p path) bool { return p.isFull(ahead, now) })
 }
 
-// isFull reports whether the client must wait for the path: it is moving, has no space for its bytes if other
-// clients add ahead bytes first, and cannot be waiting for this client (RT F94c). No connection may be locked.
+// isFull reports whether the client must wait for the path, if other clients add ahead bytes first. No connection may
+// be locked.
 func (p *path) isFull(ahead int, now int64) bool {
-	waitsFor := func(s budget.Shortage) bool { return p.in.conn.consumption(now).AllowsPause(s) }
+	fill := budget.Small
 	switch {
 	case p.isOverrun:
 		return p.in.sess.overrunsWindow()
 	case p.queue != nil:
-		return p.hasFullOutbox(ahead, now) && waitsFor(budget.NoOutcomes)
-	case p.inFlight > 0 && p.in.hasFullFlight(p.inFlight, ahead) && waitsFor(budget.NoOutcomes):
+		fill = p.outboxFill(ahead)
+	case p.inFlight > 0 && p.in.hasFullFlight(p.inFlight, ahead) && p.in.conn.consumption(now).AllowsPause(budget.NoOutcomes):
 		return true
+	case p.isLocal && p.in.conn.r.budget.Tight():
+		fill = p.backlogFill(ahead, now)
 	}
-	return p.isLocal && p.hasFullBacklog(ahead, now) && waitsFor(p.backlogShortage())
+	return fill != budget.Small && p.describe(now).Pauses(fill)
 }
 
-// backlogShortage classifies the wait of the path's bytes for a backlog: by the bytes themselves or, if they are for a
-// buffer, by the first message of the backlog that is to free the memory. No connection may be locked.
-func (p *path) backlogShortage() budget.Shortage {
-	isOfStreams := !p.hasWhole
-	if p.buffer != nil {
-		lc := p.out.conn.lock()
-		isOfStreams = p.out.queue.n > 0 && p.out.queue.at(0).stream != nil
-		lc.unlock()
+// describe returns the facts about a path to a link or queue. No connection may be locked.
+func (p *path) describe(now int64) budget.Path {
+	d := budget.Path{Client: p.in.conn.consumption(now), HasPresettled: p.hasPresettled, HasUnsettled: p.hasUnsettled, IsCovered: p.isCovered}
+	if p.queue != nil {
+		lc := p.in.conn.lock()
+		defer lc.unlock()
+		d.Shortage, d.HasStopped, d.IsWindowClosed = budget.NoOutcomes, !p.queue.isMoving(now), p.in.sess.streams.keepsTooMuch
+		if d.HasStopped && d.IsWindowClosed {
+			lc.forEachLink(func(l *link) { d.HasReceiver = d.HasReceiver || l.out != nil })
+		}
+		return d
 	}
-	if isOfStreams {
-		return budget.StreamBacklog
+	lc := p.out.conn.lock()
+	defer lc.unlock()
+	d.Shortage, d.HasStopped = budget.StreamBacklog, lc.hasStopped(p.out, now)
+	// A buffer waits for the first message of the backlog that is to free the memory.
+	if q := &p.out.queue; p.hasWhole || (p.buffer != nil && (q.n == 0 || q.at(0).stream == nil)) {
+		d.Shortage = budget.UnstreamedBacklog
 	}
-	return budget.UnstreamedBacklog
+	return d
 }
 
 // consumption describes the peer as a consumer. No connection may be locked.
 func (c *Conn) consumption(now int64) budget.Consumption {
 	lc := c.lock()
 	defer lc.unlock()
-	return lc.consumptionAt(now)
-}
-
-// consumptionAt describes the peer as a consumer.
-func (lc *lockedConn) consumptionAt(now int64) budget.Consumption {
-	isReceiving := lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter
-	return budget.Consumption{IsReceiving: isReceiving, HasLargeBacklog: lc.queuedBytes > lc.r.budget.Share()}
-}
-
-// hasFullOutbox is isFull for messages that their sender's outbox is to keep. Messages that are
-// merely on their way to a healthy queue do not make it full, unless they take 1/512 of the memory.
-func (p *path) hasFullOutbox(ahead int, now int64) bool {
-	lc, qe := p.in.conn.lock(), p.queue
-	defer lc.unlock()
-	isBehind := qe.kept.IsHolding() || !lc.account.IsLight(p.bytes)
-	earlier := qe.kept.Len() - int(oneIf(qe.kept.Arriving() != nil)) // the bytes may continue a message, which cannot leave without them
-	isFull := lc.account.PausesOutbox(ahead, p.bytes) || (p.replacesWindow && lc.account.OverShare())
-	return earlier > 0 && isBehind && isFull && (qe.isMoving(now) || lc.mayWaitForStoppedQueue(p))
-}
-
-// mayWaitForStoppedQueue reports whether the client may be paused although the path's queue takes nothing. The
-// presettled messages that were in flight when its window closed would otherwise be dropped. A client with a
-// receiver is exempt, because the queue may be waiting for that client.
-func (lc *lockedConn) mayWaitForStoppedQueue(p *path) (may bool) {
-	if may = p.hasPresettled && p.in.sess.streams.keepsTooMuch; may {
-		lc.forEachLink(func(l *link) { may = may && l.out == nil })
+	return budget.Consumption{
+		IsReceiving:         lc.deliveredAt != 0 && now-lc.deliveredAt < slowconsumer.AbandonAfter,
+		HasQueuedDeliveries: lc.queuedBytes > 0,
+		HasLargeBacklog:     lc.queuedBytes > lc.r.budget.Share(),
 	}
-	return may
+}
+
+// outboxFill returns the fill for messages that their sender's outbox is to keep. Messages that are merely on their
+// way to a healthy queue do not count, unless they take 1/512 of the memory. No connection may be locked.
+func (p *path) outboxFill(ahead int) budget.Fill {
+	lc, kept := p.in.conn.lock(), p.queue.kept
+	defer lc.unlock()
+	isBehind := kept.IsHolding() || !lc.account.IsLight(p.bytes)
+	earlier := kept.Len() - int(oneIf(kept.Arriving() != nil)) // the bytes may continue a message, which cannot leave without them
+	switch {
+	case earlier <= 0 || !isBehind:
+	case lc.account.PausesOutbox(ahead, p.bytes):
+		return budget.Full
+	case lc.account.OverShare():
+		return budget.Large
+	}
+	return budget.Small
 }
 
 // isMoving reports whether a sender's queue has recently been sent a message by this router or accepted
@@ -119,33 +121,29 @@ func (qe *queueEnd) isMoving(now int64) bool {
 // WriteTimeout.
 const queuePatience = int64(20 * time.Second)
 
-// hasFullBacklog is isFull for the memory of this router. An idle link takes the first client's
-// bytes in any case, because nothing that it could send would make space for them.
-func (p *path) hasFullBacklog(ahead int, now int64) bool {
-	if !p.in.conn.r.budget.Tight() {
-		return false
-	}
+// backlogFill returns the fill of the link's backlog while memory is tight. An idle link takes the first client's
+// bytes in any case, because nothing that it could send would make space for them. No connection may be locked.
+func (p *path) backlogFill(ahead int, now int64) budget.Fill {
 	isHeavy := p.buffer != nil || max(p.in.heldBytes(), int64(p.bytes)) > smallReadSize
-	pausesEarly := p.replacesWindow && p.in.sess.streams.backlog.Load() > minStreamBacklog && !p.in.conn.hasQueuedDeliveries()
 	lc := p.out.conn.lock()
 	defer lc.unlock()
 	account := p.buffer
 	if account == nil {
 		account = lc.backlogOf(p.out)
 	}
-	isIdle := !p.out.hasBacklog() && (ahead == 0 || p.buffer != nil)
-	if isIdle || lc.hasStopped(p.out, now) {
-		return false
+	if isIdle := !p.out.hasBacklog() && (ahead == 0 || p.buffer != nil); isIdle {
+		return budget.Small
 	}
-	lc.noteBacklog(p.out)
-	return account.Pauses(isHeavy, ahead+p.bytes) || (pausesEarly && account.OverShare())
-}
-
-// hasQueuedDeliveries reports whether messages wait for the peer's consumers. Their senders may be waiting for
-// credit that a pause of the peer would hide. No connection may be locked.
-func (c *Conn) hasQueuedDeliveries() bool {
-	defer c.lock().unlock()
-	return c.locked.queuedBytes > 0
+	if !lc.hasStopped(p.out, now) {
+		lc.noteBacklog(p.out)
+	}
+	switch {
+	case account.Pauses(isHeavy, ahead+p.bytes):
+		return budget.Full
+	case account.OverShare() && p.in.sess.streams.backlog.Load() > minStreamBacklog:
+		return budget.Large
+	}
+	return budget.Small
 }
 
 // heldBytes estimates the size of the sender's messages that hold credit. No connection may be

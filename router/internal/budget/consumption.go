@@ -18,8 +18,9 @@ const (
 
 // Consumption describes a client as a consumer.
 type Consumption struct {
-	IsReceiving     bool // the client has got a message within the last few seconds
-	HasLargeBacklog bool // more than [Budget.Share] bytes wait for the client's consumers
+	IsReceiving         bool // the client has got a message within the last few seconds
+	HasQueuedDeliveries bool // messages wait for the client's consumers
+	HasLargeBacklog     bool // those messages have more than [Budget.Share] bytes
 }
 
 // AllowsPause reports whether the client may be paused for a shortage.
