@@ -24,8 +24,14 @@ func (cr *connReader) routeMessage(m *message) {
 		return
 	}
 	legs := cr.planLegs(m, cr.b.legs[:0])
-	if cr.isObserved(m) {
-		cr.reportLegs(m, legs)
+	if len(cr.taps) > 0 {
+		cr.tapMessage(m, legs)
+	}
+	if m.state != nil {
+		cr.trackExternalWork(m, legs)
+	}
+	if m.span != nil {
+		m.span.recordLegs(m, legs)
 	}
 	if len(legs) == 0 {
 		cr.countFailure(m)
@@ -49,24 +55,6 @@ func (cr *connReader) postpones(m *message) bool {
 		cr.tapMessage(m, nil)
 	}
 	return true
-}
-
-// isObserved reports whether a tap, a transaction or a trace may need to know the message's destinations.
-func (cr *connReader) isObserved(m *message) bool {
-	return len(cr.taps) > 0 || m.state != nil || m.span != nil
-}
-
-// reportLegs passes a message's destinations to the taps, its external transaction and its trace.
-func (cr *connReader) reportLegs(m *message, legs []leg) {
-	if len(cr.taps) > 0 {
-		cr.tapMessage(m, legs)
-	}
-	if m.state != nil {
-		cr.trackExternalWork(m, legs)
-	}
-	if m.span != nil {
-		m.span.recordLegs(m, legs)
-	}
 }
 
 // planLegs appends the destinations of a message, which may be incomplete: the consumers of its

@@ -17,8 +17,14 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	if o.via != nil {
 		o.via.noteArrival()
 	}
-	if o.state != nil || o.out.lateRefusal != nil || o.out.pair != nil {
-		lc.prepareTransactional(o, b)
+	if o.via == nil && o.out.lateRefusal != nil {
+		lc.refuseLate(o.out, b)
+	}
+	if o.state != nil && o.out.closed {
+		lc.noteLateWork(o.out, o.state)
+	}
+	if o.out.leadsToCoordinator() {
+		lc.eng.Prepare() // keeps a commit behind the pending acknowledgements of other sessions
 	}
 	switch out := o.out; {
 	case o.via != nil && o.via.feedsClient && lc.intercept(o, b):
@@ -37,20 +43,6 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 	if o.span != nil { // no queued delivery has taken over the span
 		o.span.unref()
-	}
-}
-
-// prepareTransactional does what transactions need before a copy is sent: it refuses or records work that
-// comes too late, and keeps a commit behind the pending acknowledgements of other sessions.
-func (lc *lockedConn) prepareTransactional(o *outTransfer, b *batch) {
-	if o.via == nil && o.out.lateRefusal != nil {
-		lc.refuseLate(o.out, b)
-	}
-	if o.state != nil && o.out.closed {
-		lc.noteLateWork(o.out, o.state)
-	}
-	if p := o.out.pair; p != nil && p.toCoordinator {
-		lc.eng.Prepare()
 	}
 }
 

@@ -125,7 +125,7 @@ func (s *outboxSink) Choose(preferred queuelink.Host) outbox.Link {
 }
 
 func (s *outboxSink) Takes(via outbox.Link, t *txn.Transaction, grouped bool) bool {
-	return via.(*brokerLink).takes(t, grouped)
+	return via.(*brokerLink).takes(t, grouped, false)
 }
 
 func (s *outboxSink) Enlist(t *txn.Transaction, via outbox.Link) bool {

@@ -454,7 +454,7 @@ func (qe *queueEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 		}
 		if bl.full.Load() {
 			load += 1 << 61
-		} else if !bl.takes(nil, false) {
+		} else if !bl.takes(nil, false, false) {
 			load += 3<<59 + int64(bl.inBatch)
 		} else if credit <= 0 {
 			load += 1<<60 + int64(bl.inBatch)
