@@ -1,6 +1,7 @@
 package router
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"qdrouter/router/internal/window"
@@ -193,15 +194,24 @@ func (r *Router) detour(m *message, a *addressEntry, f *forwarding) (out *outLin
 	return out
 }
 
-// isOnPathToFallback reports whether balancing finds a destination at the fallback of the message's address. That
-// destination comes before a detour, which may lead to a consumer that has left too, and away from the fallback.
+// isOnPathToFallback reports whether the fallback of the message's address has a candidate for balancing. That
+// candidate comes before a detour, which may lead to a consumer that has left too, and away from the fallback. Unlike
+// chooseBalanced, this function does not advance the rotation.
 func (r *Router) isOnPathToFallback(m *message) bool {
 	h := m.usableFallback()
 	if h == nil {
 		return false
 	}
-	out, _ := r.chooseBalanced(m, h.addr, h.addr.fwd.Load())
-	return out != nil
+	f, origin := h.addr.fwd.Load(), m.ingressRouter(r)
+	for i := range min(f.outs.len(), maxSearchedLinks) {
+		if f.outs.at(i).conn != m.excludedConn {
+			return true
+		}
+	}
+	return slices.ContainsFunc(f.remotes, func(n *node) bool {
+		rt := n.route.Load()
+		return rt.via != nil && rt.origins.Has(origin) && m.linkTo(rt.via, h.addr) != nil
+	})
 }
 
 // isBetterConsumer reports whether balancing prefers a candidate to the best link so far. A link

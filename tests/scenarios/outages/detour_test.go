@@ -38,3 +38,35 @@ func TestDetourDoesNotMissTheFallback(t *testing.T) {
 		})
 	}
 }
+
+// RT F23a, F26: a router's only consumer repeatedly leaves while a presettled message is on its way. The consumers of
+// the fallback take those messages in turn, although the router could also give each a detour.
+func TestFallbackRotatesInsteadOfADetour(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 20*time.Millisecond, func(t *Simulation) {
+		fallback := Section("address", Attributes{"prefix": "a", "enableFallback": true})
+		from := Interior(t, "from", fallback)
+		one := Interior(t, "one", fallback).Join(from)
+		costlyTo := func(r *Router) Attributes {
+			return Attributes{"host": "127.0.0.1", "port": r.Listen(Attributes{"role": "inter-router"}), "role": "inter-router", "cost": 100}
+		}
+		two := Interior(t, "two", fallback, Section("connector", costlyTo(from)), Section("connector", costlyTo(one)))
+		Start(from, one, two)
+		first := one.Connect(t).Receiver("a", WithCapability("qd.fallback"))
+		second := one.Connect(t).Receiver("a", WithCapability("qd.fallback"))
+		for _, in := range []*Receiver{first, second, two.Connect(t).Receiver("a")} {
+			in.AcceptAll()
+		}
+		client, out := one.Connect(t), from.Connect(t).Sender(Named, "a")
+		for range 4 {
+			leaving := client.Receiver("a")
+			time.Sleep(15 * time.Second)
+			leaving.SendDetach()
+			SendPresettled(out, 1)
+			time.Sleep(time.Second)
+		}
+		if a, b := len(first.Unread()), len(second.Unread()); a != 2 || b != 2 {
+			t.Errorf("the fallback's consumers got %d and %d messages, want 2 each", a, b)
+		}
+	})
+}
