@@ -164,6 +164,27 @@ func (co *core) createFallback(a *addressEntry, cfg *AddressConfig) {
 	co.storeForwarding(a)
 }
 
+// standInForFallback returns an entry outside the table that leads only to the fallback of an address, or
+// nil if that has no entry. It serves the messages that other routers have sent before they learned that the
+// address's last consumer has left (RT F43). Any goroutine may call it.
+func (r *Router) standInForFallback(key address.Key) *addressEntry {
+	cfg, _ := r.configOfKey(key)
+	if cfg == nil || !cfg.Fallback || key[1] != '0' {
+		return nil
+	}
+	fallback := r.lookup(address.MobileKey(address.FallbackPhase, key.Text()))
+	if fallback == nil {
+		return nil
+	}
+	a := newEntry(key, Balanced)
+	a.fwd.Store(&forwarding{fallback: hopToFallback(key, fallback)})
+	return a
+}
+
+func hopToFallback(primary address.Key, fallback *addressEntry) *hop {
+	return &hop{addr: fallback, to: []byte(primary.Text()), phase: address.FallbackPhase - '0'}
+}
+
 // inUse reports whether anything refers to the entry.
 func (a *addressEntry) inUse() bool {
 	hasDestination := a.outs.len() != 0 || len(a.subs) != 0 || len(a.remotes) != 0 || a.exchange != nil
@@ -204,7 +225,7 @@ func (co *core) storeForwarding(a *addressEntry) {
 		}
 	}
 	if a.fallback != nil {
-		f.fallback = &hop{addr: a.fallback, to: []byte(a.key.Text()), phase: address.FallbackPhase - '0'}
+		f.fallback = hopToFallback(a.key, a.fallback)
 	}
 	if x := a.exchange; x != nil {
 		f.exchange = x.view

@@ -29,6 +29,7 @@ func TestDetourDoesNotMissTheFallback(t *testing.T) {
 				for _, in := range consumers {
 					in.SendDetach()
 				}
+				time.Sleep(time.Millisecond) // a message that arrives in the same instant could still be queued for a consumer
 				SendPresettled(out, 100)
 				time.Sleep(5 * time.Second)
 				if got := len(store.Unread()); got != 100 {
@@ -37,6 +38,29 @@ func TestDetourDoesNotMissTheFallback(t *testing.T) {
 			})
 		})
 	}
+}
+
+// RT F43: an address's only consumer leaves while presettled messages are on their way to its router, which has the fallback.
+func TestFallbackGetsWhatIsOnItsWayToTheLastConsumer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 20*time.Millisecond, func(t *Simulation) {
+		fallback := Section("address", Attributes{"prefix": "a", "enableFallback": true})
+		from := Interior(t, "from", fallback)
+		to := Interior(t, "to", fallback).Join(from)
+		Start(from, to)
+		store, in := to.Connect(t).Receiver("a", WithCapability("qd.fallback")), to.Connect(t).Receiver("a")
+		store.AcceptAll()
+		time.Sleep(15 * time.Second)
+		out := from.Connect(t).Sender(Named, "a")
+		out.AwaitCredit()
+		in.SendDetach()
+		time.Sleep(time.Millisecond)
+		SendPresettled(out, 20)
+		time.Sleep(5 * time.Second)
+		if got := len(store.Unread()); got != 20 {
+			t.Errorf("the fallback got %d of 20 messages", got)
+		}
+	})
 }
 
 // RT F23a, F26: a router's only consumer repeatedly leaves while a presettled message is on its way. The consumers of
