@@ -38,7 +38,8 @@ type connReader struct {
 	inflater     *deflate.Reader // decompresses the input; nil until the peer sends a compressed block
 
 	lastAttachTurn *attachTurn
-	congestedBytes int // output that this reader has added to congested connections since it last waited
+	congestedBytes int       // output that this reader has added to congested connections since it last waited
+	withoutUplink  linkDrops // see noteUndeliverable
 
 	tracing     *Tracing        // the tracing settings for the current read; nil = tracing is off
 	taps        []*tap.Tap      // the taps that are open during the current read
@@ -140,6 +141,9 @@ func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 // that the core's replies share the same writes. It loops because running the batch can add events,
 // which the core must see only after that work.
 func (cr *connReader) runBatch() {
+	if cr.withoutUplink.count > 0 {
+		cr.reportWithoutUplink()
+	}
 	cr.awaitMemory()
 	if slices.ContainsFunc(cr.b.events, cr.mayDetachProxy) && cr.b.hasWork() {
 		cr.b.run()

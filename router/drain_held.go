@@ -85,15 +85,34 @@ func (cr *connReader) noteUndeliverable(m *message) {
 	r.noteLost(oneIf(r.stop.begun.Load() && m.isLostToStop()))
 	path := cmp.Or(m.in.beyond, m.to)
 	if path != nil && path.servedBeyond.Load() && m.refusal == nil && (m.to == nil || m.to.hasOneConsumerPerMessage()) {
-		r.NoteFailure(Failure{What: incident.MessagesDropped, Address: string(m.in.targetAddress), Reason: "the edge router had lost the uplink that led to their consumers"})
+		if cr.withoutUplink.in != m.in {
+			cr.reportWithoutUplink()
+		}
+		cr.withoutUplink.in = m.in
+		cr.withoutUplink.count++
 	}
 }
 
+// linkDrops counts the consecutive dropped messages of one link, so that a read reports them together.
+type linkDrops struct {
+	in    *inLink
+	count uint64
+}
+
+// reportWithoutUplink reports what noteUndeliverable has counted. A stopping router logs a total instead.
+func (cr *connReader) reportWithoutUplink() {
+	if d := cr.withoutUplink; d.count > 0 && !cr.r.stopping.Load() {
+		cr.r.NoteFailure(Failure{What: incident.MessagesDropped, Address: string(d.in.targetAddress), Count: d.count, Reason: "the edge router had lost its uplink, and had no consumer for them"})
+	}
+	cr.withoutUplink = linkDrops{}
+}
+
 // noteCrossedDetach counts a presettled message that an edge router's uplink has sent to an address
-// before it has learned that the address's last consumer has left.
+// before it has learned that the address's last consumer has left. A multicast was not meant for that consumer alone.
 func noteCrossedDetach(l *amqp.Link) {
 	if in, ok := l.Owner.(*inLink); ok && in.isEdgeProxy() {
-		in.conn.r.noteLost(1)
+		a := in.addr.Load()
+		in.conn.r.noteLost(oneIf(a == nil || a.hasOneConsumerPerMessage()))
 	}
 }
 
