@@ -259,8 +259,10 @@ func (r *run) followSwitchover() {
 		return
 	}
 	r.switching = nil
-	if slices.ContainsFunc(r.history.Faults(), func(f *history.Fault) bool { return f != s.fault && f.End > s.fault.Start }) {
-		s.fault.End = r.history.Now()
+	for _, f := range r.history.Faults() {
+		if f != s.fault && f.End > s.fault.Start {
+			s.fault.End = max(s.fault.End, min(r.history.Now(), f.End+history.Recovery))
+		}
 	}
 }
 

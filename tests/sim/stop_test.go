@@ -73,13 +73,14 @@ func stopUnderStreams(s *Simulation, random *rand.Rand) {
 		lost -= len(in.Unread())
 	}
 	// An edge router passes an anonymous message to its uplink once the local consumer has left. The next hop then has it, and drops it.
+	// At a multicast address, that hop also drops the copies of delivered messages, so this bound is then a weak one.
 	for _, r := range routers {
 		if r != stopping && consumesAtAStoppingEdge {
 			n, _ := strconv.Atoi(fmt.Sprint(r.Query(s, "router", "droppedPresettledDeliveries")[0]["droppedPresettledDeliveries"]))
 			droppedBeyond += n
 		}
 	}
-	if lost > p.ReportedLost()+droppedBeyond || (lost == 0 && p.ReportedLost() > 0) {
+	if lost > p.ReportedLost()+droppedBeyond || p.ReportedLost() > lost {
 		s.Errorf("router %s: %d of %d messages are lost, and %d reported", stopping.ID, lost, sent.Load(), p.ReportedLost())
 	}
 }

@@ -33,9 +33,12 @@ func (c *checker) stalled(on route, from, to Time) bool {
 }
 
 // inWindowFrom returns when a configured session window had room for a message. The window is full while as many earlier messages of its
-// sender have no outcome.
+// sender have no outcome. Only a slow link explains why it stays full.
 func (c *checker) inWindowFrom(s *Send) Time {
 	if c.SessionFrames == 0 || s.Answered-s.Sent <= stallLimit {
+		return s.Sent
+	}
+	if !slices.ContainsFunc(c.faultsBetween(s.Sent, s.Answered), func(f *Fault) bool { return f.slows(s.route()) }) {
 		return s.Sent
 	}
 	ahead := slices.DeleteFunc(slices.Clone(c.sendsTo[s.To]), func(o *Send) bool { return o.Producer != s.Producer || o.order >= s.order })

@@ -188,15 +188,22 @@ func TestRollbackOfACommitAheadOfItsMessage(t *testing.T) {
 
 // Four messages are sent at once, and get their outcomes 4 s apart.
 func TestOnlyAFullSessionWindowExcusesAWait(t *testing.T) {
-	for frames, want := range map[int]int{0: 3, 1: 0, 2: 3, 16: 3} {
+	for _, c := range []struct {
+		frames int
+		isSlow bool
+		want   int
+	}{{0, true, 3}, {1, true, 0}, {1, false, 3}, {2, true, 3}, {16, true, 3}} {
 		synctest.Test(t, func(t *testing.T) {
 			h, to := New(), &Destination{}
-			h.SessionFrames = frames
+			h.SessionFrames = c.frames
+			if c.isSlow {
+				h.AddFault(&Fault{BusyTrip: time.Millisecond, Slows: []Path{{"here", "B"}}}).End = time.Minute
+			}
 			for i := range 4 {
 				h.AddSend(&Send{To: to, Producer: "producer", Router: "here", Result: Accepted, Answered: time.Duration(i+1) * 4 * time.Second})
 			}
-			if got := h.Check(); len(got) != want {
-				t.Errorf("a window of %d frames gives the violations %v, want %d", frames, got, want)
+			if got := h.Check(); len(got) != c.want {
+				t.Errorf("%+v gives the violations %v", c, got)
 			}
 		})
 	}
