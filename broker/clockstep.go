@@ -6,15 +6,16 @@ import (
 	"slices"
 	"time"
 
+	"qdrouter/broker/internal/clock"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
 
 // Messages have their expiry and due times by the wall clock, because those must last through a
-// restart. When that clock is stepped, the broker moves the times with it (QUEUE 13.8).
+// restart. When that clock is stepped, the broker moves the times with it (QUEUE 13.11).
 
 // clockStepsName is the record that has a storedStep for each step and each durable queue whose
-// expiry times have moved.
+// times have moved.
 const clockStepsName = queuelink.InternalPrefix + "clock-steps"
 
 // A storedStep lets a restarted broker or a new leader move the expiry times of a queue again.
@@ -34,8 +35,8 @@ func (k *core) readClock() {
 		now = k.opts.Clock()
 	}
 	k.now = now.UnixMilli()
-	if by, latest := k.clockSteps.Note(k.now, k.elapsed); by != 0 && !k.closed {
-		k.followClockStep(queue.ClockStep{By: by, Latest: latest})
+	if by := k.clockSteps.Note(k.now, k.elapsed); by != 0 && !k.closed {
+		k.followClockStep(queue.ClockStep{By: by, Latest: k.now - by + 2*clock.MinStep.Milliseconds()}) // smaller changes have gone unnoticed
 	}
 }
 
@@ -76,12 +77,12 @@ func (k *core) followClockStep(step queue.ClockStep) {
 
 func (n *node) followClockStep(k *core, step queue.ClockStep) {
 	step.Until = n.q.Next()
-	if n.q.MoveExpiries(step) > 0 {
-		k.storeClockStep(n, step)
-		n.schedule(k)
-	}
 	if n.q.NextWake() != 0 {
 		k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.MoveDelays(ops, step) })
+	}
+	if n.q.FollowStep(step) {
+		k.storeClockStep(n, step)
+		n.schedule(k)
 	}
 	if n.wake != nil {
 		n.wake.due = 0 // it is a time of the clock before the step
@@ -106,7 +107,7 @@ func (k *core) recoverClockSteps() error {
 		var s storedStep
 		_ = json.Unmarshal(entries[seq], &s) // a damaged entry names no queue
 		n := k.nodeWithKey(s.Queue)
-		if n == nil || n.q.MoveExpiries(s.ClockStep) == 0 {
+		if n == nil || !n.q.FollowStep(s.ClockStep) {
 			k.records[clockStepsName].removeMessage(k, seq, true, queue.Taken)
 		} else if n.q.Next() < s.Until { // a crash has freed numbers that the entry covers
 			k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.Advance(ops, s.Until-1) })

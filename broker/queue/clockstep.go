@@ -1,13 +1,16 @@
 package queue
 
-import "math/bits"
+import (
+	"math/bits"
+	"slices"
+)
 
 // A ClockStep is a step of the wall clock, as it concerns one queue. The times at which messages
-// expire or are due move with the clock, so that their durations stay the same (QUEUE 13.8).
+// expire or are due move with the clock, so that their durations stay the same (QUEUE 13.11).
 type ClockStep struct {
 	By    int64 // milliseconds; negative for a step back
 	Until Seq   // the first message that arrived after the step
-	// Latest is the highest time that the clock has shown before the step, in Unix milliseconds. A
+	// Latest is the latest time that the clock can have shown just before the step, in Unix milliseconds. A
 	// message that arrived later has its times from a clock that was ahead of this one, and keeps them.
 	Latest int64
 }
@@ -28,26 +31,47 @@ func (s ClockStep) MoveTimes(m *Message) {
 	}
 }
 
-// MoveExpiries moves the expiry times of the queue's messages, and returns their number. No operation
-// stores that, so the caller must repeat it whenever it loads the queue.
-func (q *Queue) MoveExpiries(step ClockStep) (moved int) {
+// concerns reports whether a step moves the times of a message. The arrival time identifies a message and
+// never moves, so it is first translated by the earlier steps.
+func (q *Queue) concerns(step ClockStep, e *entry, s Seq) bool {
+	at := e.arrived()
+	for _, earlier := range q.clockSteps {
+		if s < earlier.Until && at <= earlier.Latest {
+			at += earlier.By
+		}
+	}
+	return s < step.Until && at <= step.Latest
+}
+
+// FollowStep moves the expiry times of the queue's messages, and reports whether the step concerns a
+// message that expires or is delayed. No operation stores that, so the caller must then repeat the call
+// whenever it loads the queue.
+func (q *Queue) FollowStep(step ClockStep) (matters bool) {
+	oldest := step.Until
 	q.index.root.retime(func(b *block, e *entry, s Seq) {
-		if e.expires != 0 && s < step.Until && e.arrived() <= step.Latest {
-			e.expires = step.Move(e.expires)
-			moved++
+		if e.expires == 0 && e.state&delayed == 0 {
+			return
+		}
+		if oldest = min(oldest, s); q.concerns(step, e, s) {
+			e.expires, matters = step.Move(e.expires), true
 		}
 	})
-	return moved
+	q.clockSteps = slices.DeleteFunc(q.clockSteps, func(earlier ClockStep) bool { return earlier.Until <= oldest })
+	if matters {
+		q.clockSteps = append(q.clockSteps, step)
+	}
+	return matters
 }
 
 // MoveDelays moves the due times of the delayed messages, and appends the operations that store them.
 // A message that a consumer has returned has got its delay from this clock, whenever it arrived.
+// It must precede FollowStep.
 func (q *Queue) MoveDelays(ops []Op, step ClockStep) []Op {
 	if q.stats.Scheduled == 0 {
 		return ops
 	}
 	q.index.root.retime(func(b *block, e *entry, s Seq) {
-		if e.state&(delayed|dequeuing) == delayed && (e.arrived() <= step.Latest || e.state&returned != 0) {
+		if e.state&(delayed|dequeuing) == delayed && (e.state&returned != 0 || q.concerns(step, e, s)) {
 			due := &b.due[b.dueIndex(s)]
 			*due = step.Move(*due)
 			m, _ := q.Get(s)

@@ -1,5 +1,5 @@
 // Package clock gives the members of a cluster a common time: the median of their wall clocks
-// (QUEUE 13.6). It also finds the steps of a clock (QUEUE 13.8).
+// (QUEUE 13.6). It also finds the steps of a clock (QUEUE 13.11).
 package clock
 
 import (

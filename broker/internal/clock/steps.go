@@ -13,16 +13,14 @@ type Steps struct {
 	Suspended func() time.Duration
 
 	origin    int64 // the wall clock less the monotonic clock; 0 before the first reading
-	latest    int64
 	suspended time.Duration
 }
 
 // Note takes a reading of both clocks, in milliseconds. If the wall clock has been stepped, it returns
-// by how much, and the highest time that the clock had shown before. Otherwise by is 0.
-func (s *Steps) Note(wall, monotonic int64) (by, latest int64) {
+// by how much, and otherwise 0.
+func (s *Steps) Note(wall, monotonic int64) (by int64) {
 	if by = wall - monotonic - s.origin; max(by, -by) < MinStep.Milliseconds() {
-		s.latest = max(s.latest, wall)
-		return 0, 0
+		return 0
 	}
 	if s.Suspended == nil {
 		s.Suspended = suspended
@@ -30,9 +28,7 @@ func (s *Steps) Note(wall, monotonic int64) (by, latest int64) {
 	was, isFirst := s.suspended, s.origin == 0
 	s.origin, s.suspended = wall-monotonic, s.Suspended()
 	if by -= (s.suspended - was).Milliseconds(); isFirst || max(by, -by) < MinStep.Milliseconds() {
-		by = 0
+		return 0
 	}
-	latest = max(s.latest, wall-by)
-	s.latest = max(latest, wall)
-	return by, latest
+	return by
 }

@@ -24,7 +24,7 @@ func living(body string, ttl time.Duration) *amqp.Message {
 	return m
 }
 
-// QUEUE 13.8: times to live and delays have their length through a correction of the clock, and through a crash or failover after it.
+// QUEUE 13.11: times to live and delays have their length through a correction of the clock, and through a crash or failover after it.
 func TestStepOfTheClockChangesNoDuration(t *testing.T) {
 	t.Parallel()
 	for _, wrongBy := range []time.Duration{-3 * day, 2 * time.Hour} {
@@ -76,7 +76,7 @@ func TestStepOfTheClockChangesNoDuration(t *testing.T) {
 	}
 }
 
-// QUEUE 13.8: a machine without a battery starts far in the past. The correction must not add that to the times of its stored messages.
+// QUEUE 13.11: a machine without a battery starts far in the past. The correction must not add that to the times of its stored messages.
 func TestMessagesFromTheFutureKeepTheirTimes(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
