@@ -220,6 +220,7 @@ func (co *core) connClosed(c *Conn) {
 	removeFromSet(co.open.connsByLabel, c.Label(), c.opts.ID)
 	removeFromSet(co.open.connsByContainer, c.ContainerID(), c.opts.ID)
 	co.lists.end(c)
+	co.endSuccession(c)
 	if c.leadsToNeighbour() {
 		co.catalog.NeighbourClosed(catalogConn{c})
 	}

@@ -132,8 +132,8 @@ func (e *edge) removeUplink(c *Conn) {
 
 // activate starts to use a connection to an interior router. It attaches the edge router's own
 // service links (IR 6.2) and the links that represent its clients' addresses, and asks the interior
-// router to create its link routes. The tracking link is attached before the links for addresses
-// (EDGE 1.6).
+// router to create its link routes. The downlink is attached first, because it claims the router's
+// id (EDGE 7.1). The tracking link is attached before the links for addresses (EDGE 1.6).
 func (e *edge) activate() {
 	co := e.core
 	co.uplink.conn.Store(e.active())
@@ -143,11 +143,6 @@ func (e *edge) activate() {
 	co.lists.begin(e.active(), directory.Uplink)
 	e.activatedAt = co.now()
 	e.missingLinks = 0
-	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
-		p.link.bindEntry(co.uplink.address, "", a, false)
-		co.uplink.address.servedBeyond.Store(true)
-	})
-	e.require(e.relay)
 	down := amqp.Raw(amqp.AppendSymbol(nil, capDownlink))
 	downlink := e.attachServiceTermini(ClientSession, amqp.RoleReceiver, &amqp.Source{Address: amqp.Some(co.opts.ID), Capabilities: down}, &amqp.Target{Capabilities: down}, func(p *serviceLink, a *amqp.Attach) {
 		lc := p.link.conn.lock()
@@ -158,6 +153,11 @@ func (e *edge) activate() {
 		lc.unlock()
 	})
 	e.require(downlink)
+	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
+		p.link.bindEntry(co.uplink.address, "", a, false)
+		co.uplink.address.servedBeyond.Store(true)
+	})
+	e.require(e.relay)
 	tracking := e.attachService(CoreSession, amqp.RoleReceiver, edgeTracking, "", func(p *serviceLink, a *amqp.Attach) {
 		e.startDirectory(a)
 		e.startLearning(a)
@@ -273,6 +273,9 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	a := &amqp.Attach{Name: ownLinkPrefix + RandomName(), Role: role, Source: source, Target: target}
 	if source.Address.V == edgeTracking {
 		a.DesiredCapabilities, a.OfferedCapabilities = trackingCapabilities, amqp.AppendSymbol(nil, capSettlesFirst)
+	}
+	if source.Capabilities.HasSymbol(capDownlink) {
+		a.Properties = e.core.stateSuccession(e.active())
 	}
 	if proxy, ok := owner.(*proxyLink); ok {
 		a.Properties = proxy.wish().properties()

@@ -37,6 +37,12 @@ func (co *core) claimEdgeID(c *Conn, at *addressEntry) *amqp.Error {
 // dismissEdge closes the connection of an edge router whose id is taken. The edge router then
 // reconnects until the id is free, whereas it would not retry a refused link.
 func (co *core) dismissEdge(c *Conn, why *amqp.Error) {
+	co.successions.claims.Ended(claimant{c})
+	co.closeEdge(c, why)
+}
+
+// closeEdge closes the connection of an edge router, and cuts it if that is not answered.
+func (co *core) closeEdge(c *Conn, why *amqp.Error) {
 	c.Close(why)
 	co.after(closeWait, func() {
 		if co.open.all[c.opts.ID] != nil {

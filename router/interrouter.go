@@ -25,6 +25,7 @@ func (co *core) startRouting() {
 	co.nodes = make(map[string]*node)
 	co.distributions.markers = map[address.Key]map[*node]nodeWish{}
 	co.neighbourByLink = make(map[linkstate.LinkID]*neighbour)
+	co.startSuccessions()
 	if co.opts.Mode == Edge {
 		co.startEdge()
 	}
@@ -216,11 +217,13 @@ func (co *core) performAction(a linkstate.Action) {
 		}
 		co.postCall((*core).checkPaths)
 	case linkstate.RemoteAdded:
-		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, wishOfHint(a.Hint)) && !co.catalog.LearnAddress(address.Key(a.Key), n, true) {
+		if n := co.nodes[a.Router]; n != nil && !co.learnClaim(a.Key, n, true) && !co.learnMarker(a.Key, n, wishOfHint(a.Hint)) &&
+			!co.catalog.LearnAddress(address.Key(a.Key), n, true) {
 			co.mapAddress(address.Key(a.Key), n, a.Hint)
 		}
 	case linkstate.RemoteRemoved:
-		if n := co.nodes[a.Router]; n != nil && !co.learnMarker(a.Key, n, anyNode) && !co.catalog.LearnAddress(address.Key(a.Key), n, false) {
+		if n := co.nodes[a.Router]; n != nil && !co.learnClaim(a.Key, n, false) && !co.learnMarker(a.Key, n, anyNode) &&
+			!co.catalog.LearnAddress(address.Key(a.Key), n, false) {
 			former := n.mapped[address.Key(a.Key)]
 			co.unmapAddress(address.Key(a.Key), n)
 			if former == topicNode { // unlike the loss of a router, this withdraws its report
@@ -234,6 +237,7 @@ func (co *core) performAction(a linkstate.Action) {
 				co.unmapAddress(key, n)
 			}
 			co.forgetMarkers(n)
+			co.successions.claims.Forget(claimRouter{n})
 		}
 	case linkstate.Duplicate:
 		co.NoteFailure(Failure{What: incident.DuplicateRouter, Container: a.ID,
@@ -415,6 +419,9 @@ func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp
 		MaxMessageSize: amqp.Some(uint64(0)),
 	}
 	a.Source, a.Target = term()
+	if typ == linkControl && role == amqp.RoleReceiver { // the connection's first attach
+		a.Properties = lc.r.core.stateSuccession(lc.Conn)
+	}
 	k := lc.r.newLink(sess, l, lc.r.now())
 	// Set the kind explicitly: if the peer has attached fewer data links than there are priorities,
 	// initRouterLink would make this a data link (IR 1.5).

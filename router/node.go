@@ -104,6 +104,7 @@ func (co *core) setNodeRoute(n *node, rt *nodeRoute) {
 	}
 	co.noteReachability(n)
 	co.catalog.ReachabilityChanged(n)
+	co.successions.claims.ReachabilityChanged(claimRouter{n})
 	co.publishAddress(n.addr)
 	for _, a := range co.floodAddresses {
 		co.publishAddress(a)
@@ -140,6 +141,7 @@ func (co *core) removeNode(id string) {
 	}
 	delete(co.nodes, id)
 	co.catalog.NodeLost(n)
+	co.successions.claims.Forget(claimRouter{n})
 	co.publishNodes()
 	n.route.Store(noRoute)
 	for _, a := range append(co.floodAddresses[:len(co.floodAddresses):len(co.floodAddresses)], n.addr) {

@@ -119,6 +119,7 @@ type core struct {
 	droppedEntries int // entries removed since the table's map was allocated
 	routed         routedLinks
 	edges          edgeServer
+	successions    successions
 	edge           *edge            // the uplinks and proxy links; nil unless this is an edge router
 	catalog        *catalog.Catalog // the queue directory; set once; only methods documented so are safe outside the core
 	lists          listExchanges

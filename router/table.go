@@ -313,7 +313,7 @@ func (co *core) bindConsumer(lc *lockedConn, out *outLink, a *addressEntry) {
 	if out.conn.opts.Role == RoleEdge {
 		co.edges.countReceivers(out, a, 1)
 		if a.key.Class() == address.Edge {
-			co.edges.checkDuplicate(a, true)
+			co.checkDuplicate(a, true)
 		}
 	}
 	co.storeForwarding(a) // publish the consumer before the peer can see the router's attach

@@ -67,7 +67,7 @@ func (who Principal) impliesID() bool {
 
 // CheckID returns an error if an edge router that has logged in may not use the id in its open (EDGE 5.2a).
 func (who Principal) CheckID() *amqp.Error {
-	if who.Role != Edge || !who.HasLoggedIn || !who.hasImpliedID(who.Container) || who.impliesID() {
+	if who.Role != Edge || !who.HasLoggedIn || !who.HasImpliedID(who.Container) || who.impliesID() {
 		return nil
 	}
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
@@ -84,14 +84,14 @@ func (who Principal) CheckID() *amqp.Error {
 func (who Principal) ClaimID(id string, holders []Principal, forgetRival string) (displaced []int, refusal *amqp.Error) {
 	for i, holder := range holders {
 		switch {
-		case who.Trust == holder.Trust, !who.hasImpliedID(id) && !holder.hasImpliedID(id):
-		case who.hasAssignedID(id):
+		case who.Trust == holder.Trust, !who.HasImpliedID(id) && !holder.HasImpliedID(id):
+		case who.HasAssignedID(id):
 			displaced = append(displaced, i)
 		default:
 			return nil, ErrIDTaken(id)
 		}
 	}
-	if forgetRival != "" && who.hasImpliedID(id) {
+	if forgetRival != "" && who.HasImpliedID(id) {
 		// The rival may be the site's own broker. A recorded failure is shortened, so the command precedes the other advice.
 		return nil, &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
 			"the id %s belongs to a router of another user or group. If that is this site before its user or policy changed, or is gone permanently, "+
@@ -100,14 +100,14 @@ func (who Principal) ClaimID(id string, holders []Principal, forgetRival string)
 	return displaced, nil
 }
 
-// hasImpliedID reports whether only the role lets an edge router use an id, and its sources do not.
-func (who Principal) hasImpliedID(id string) bool {
+// HasImpliedID reports whether only the role lets an edge router use an id, and its sources do not.
+func (who Principal) HasImpliedID(id string) bool {
 	return who.Rights != nil && !who.mayUse(who.Rights.Sources, id, address.NameOf(id))
 }
 
-// hasAssignedID reports whether an edge router is unrestricted, has logged in under an id, or has sources
+// HasAssignedID reports whether an edge router is unrestricted, has logged in under an id, or has sources
 // that list it without a wildcard.
-func (who Principal) hasAssignedID(id string) bool {
+func (who Principal) HasAssignedID(id string) bool {
 	return who.Trust.sponsor == "" || (who.HasLoggedIn && id == who.User) || who.Rights.Sources.HasLiteral(id, who.User)
 }
 

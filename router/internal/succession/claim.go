@@ -1,0 +1,82 @@
+package succession
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+)
+
+// A standing is how far a claim has got. Its value is the letter in an announcement.
+type standing byte
+
+const (
+	waiting standing = 'w' // the connection is not served yet
+	holding standing = 'h' // the connection has the id
+	proven  standing = 'p' // it has the id, and has shown that it lives since another claim appeared
+)
+
+// A Title is how far policy entitles an edge router to an id (EDGE 5.2a). Its value is the letter in an announcement.
+type Title byte
+
+// The titles.
+const (
+	Implied  Title = 'i' // only the role allows the id
+	Allowed  Title = 'o' // a wildcard among the sources allows it
+	Assigned Title = 'a' // it displaces the claims whose title is Implied
+)
+
+// A claim is one connection's request for the id of an edge router.
+type claim struct {
+	Statement
+	id       string
+	title    Title
+	standing standing
+	age      time.Duration // if proven: how long it had held the id when the other claim appeared
+}
+
+// precedes reports whether c comes before another claim: it has held the id for longer or, if that
+// does not decide, has the lower ticket. All interior routers get the same result.
+func (c *claim) precedes(other *claim) bool {
+	return cmp.Or(cmp.Compare(other.age, c.age), cmp.Compare(c.Ticket, other.Ticket)) < 0
+}
+
+// keyPrefix starts the key under which an interior router announces a claim, like an address. No
+// client can name the phase, and routers that do not know claims ignore it as a directory record.
+const keyPrefix = string(address.Mobile) + "e$queues/edge/"
+
+// key returns the announcement of c: LETTERS/AGE/TICKET,PREDECESSOR,.../ID. The letters are its standing
+// and its title, and the age is in milliseconds.
+func (c *claim) key() string {
+	tickets := string(c.Ticket)
+	for _, t := range c.predecessors {
+		tickets += "," + string(t)
+	}
+	return fmt.Sprintf("%s%c%c/%d/%s/%s", keyPrefix, c.standing, c.title, c.age.Milliseconds(), tickets, c.id)
+}
+
+// IsAnnouncement reports whether the key of an announced address is that of a claim.
+func IsAnnouncement(key string) bool { return strings.HasPrefix(key, keyPrefix) }
+
+// parseKey returns the claim of an announcement, or nil if that is malformed.
+func parseKey(key string) *claim {
+	fields := strings.SplitN(strings.TrimPrefix(key, keyPrefix), "/", 4)
+	if len(fields) < 4 || len(fields[0]) != 2 {
+		return nil
+	}
+	c := &claim{id: fields[3], standing: standing(fields[0][0]), title: Title(fields[0][1])}
+	age, err := strconv.ParseInt(fields[1], 10, 64)
+	if err != nil || (c.standing != waiting && c.standing != holding && c.standing != proven) {
+		return nil
+	}
+	c.age = time.Duration(age) * time.Millisecond
+	tickets := strings.Split(fields[2], ",")
+	c.Ticket = Ticket(tickets[0])
+	for _, t := range tickets[1:] {
+		c.predecessors = append(c.predecessors, Ticket(t))
+	}
+	return c
+}

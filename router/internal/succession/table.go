@@ -1,0 +1,335 @@
+package succession
+
+import (
+	"slices"
+	"time"
+)
+
+// A Host is the interior router of a [Table]. All times are durations on its monotonic clock.
+type Host interface {
+	Now() time.Duration
+	// Post calls f after the current event.
+	Post(f func())
+	// AfterHeartbeat calls f when an edge router has had time for a heartbeat, or after limit if that is sooner.
+	AfterHeartbeat(limit time.Duration, f func())
+	// Announce replaces one announcement to the other interior routers by another. Either may be "".
+	// If urgent is set, it does not wait to be sent together with other changes.
+	Announce(old, key string, urgent bool)
+}
+
+// A Conn is the connection of an edge router to this router. Values for one connection are equal.
+// Its methods must not call the table.
+type Conn interface {
+	// Signs returns when data was last read, and until when the peer may stay silent.
+	Signs() (readAt, deadline time.Duration)
+	// Patience returns how long a live peer may be silent.
+	Patience() time.Duration
+	// Place describes the connection for an operator.
+	Place() string
+
+	Admit()                  // serve the connection
+	Replace()                // end it, because its router has abandoned it
+	Expire()                 // end it, because it is silent while another connection claims its id
+	Displace(id string)      // end it, because policy assigns its id to another router
+	Refuse(id, place string) // end it, because a live router at place has had its id first
+}
+
+// A Router is another interior router. Values for one router are equal.
+type Router interface {
+	IsReachable() bool
+	// Place describes the router for an operator.
+	Place() string
+}
+
+// A Table has the claims to the ids of edge routers, at this interior router and at the others. Each
+// router decides only about its own connections. One goroutine must own the table.
+type Table struct {
+	host     Host
+	ids      map[string]*contest
+	ofConn   map[Conn]*localClaim
+	ofRouter map[Router]map[string]*remoteClaim // by announcement
+}
+
+// A contest is the claims to one id. Nearly always there is only one.
+type contest struct {
+	local              []*localClaim
+	remote             []*remoteClaim
+	isPosted, hasTimer bool // a review is due
+}
+
+type localClaim struct {
+	claim
+	conn        Conn
+	announced   string
+	admittedAt  time.Duration
+	isContested bool
+	contestedAt time.Duration
+}
+
+type remoteClaim struct {
+	claim
+	router Router
+}
+
+// A contender is a claim that takes part in a review.
+type contender struct {
+	*claim
+	at interface{ Place() string }
+}
+
+// NewTable returns a table without claims.
+func NewTable(host Host) *Table {
+	return &Table{host: host, ids: map[string]*contest{}, ofConn: map[Conn]*localClaim{}, ofRouter: map[Router]map[string]*remoteClaim{}}
+}
+
+// Claim adds the only claim of a connection, which policy allows to use the id. If the id is free
+// for it, it is admitted before Claim returns.
+func (t *Table) Claim(conn Conn, id string, title Title, s Statement) {
+	c := &localClaim{claim: claim{Statement: s, id: id, title: title, standing: waiting}, conn: conn}
+	t.ofConn[conn] = c
+	x := t.contestFor(id)
+	x.local = append(x.local, c)
+	t.review(id)
+}
+
+// Ended removes the claim of a connection, if it has one.
+func (t *Table) Ended(conn Conn) {
+	if c := t.ofConn[conn]; c != nil {
+		t.remove(c)
+		t.postReview(c.id)
+	}
+}
+
+// Learn adds or removes a claim that another router has announced.
+func (t *Table) Learn(r Router, key string, has bool) {
+	known := t.ofRouter[r][key]
+	if has == (known != nil) {
+		return
+	}
+	if !has {
+		delete(t.ofRouter[r], key)
+		x := t.ids[known.id]
+		x.remote = slices.DeleteFunc(x.remote, func(c *remoteClaim) bool { return c == known })
+		t.postReview(known.id)
+		return
+	}
+	parsed := parseKey(key)
+	if parsed == nil {
+		return
+	}
+	if t.ofRouter[r] == nil {
+		t.ofRouter[r] = map[string]*remoteClaim{}
+	}
+	c, x := &remoteClaim{*parsed, r}, t.contestFor(parsed.id)
+	t.ofRouter[r][key], x.remote = c, append(x.remote, c)
+	t.postReview(c.id)
+}
+
+// Forget removes all claims of another router.
+func (t *Table) Forget(r Router) {
+	for key := range t.ofRouter[r] {
+		t.Learn(r, key, false)
+	}
+	delete(t.ofRouter, r)
+}
+
+// ReachabilityChanged reviews the ids that another router has claims to. They count only while it is reachable.
+func (t *Table) ReachabilityChanged(r Router) {
+	for _, c := range t.ofRouter[r] {
+		t.postReview(c.id)
+	}
+}
+
+// Holders returns the number of connections that have an id, here and at reachable routers.
+func (t *Table) Holders(id string) (n int) {
+	if x := t.ids[id]; x != nil {
+		for _, c := range x.contenders() {
+			if c.standing != waiting {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func (t *Table) contestFor(id string) *contest {
+	if t.ids[id] == nil {
+		t.ids[id] = &contest{}
+	}
+	return t.ids[id]
+}
+
+func (t *Table) remove(c *localClaim) {
+	x := t.ids[c.id]
+	x.local = slices.DeleteFunc(x.local, func(other *localClaim) bool { return other == c })
+	delete(t.ofConn, c.conn)
+	t.host.Announce(c.announced, "", len(x.remote) > 0)
+}
+
+// postReview reviews an id after the current event, so that a changed announcement, which is one
+// removal and one addition, counts as a whole.
+func (t *Table) postReview(id string) {
+	switch x := t.ids[id]; {
+	case len(x.local)+len(x.remote) == 0:
+		delete(t.ids, id)
+	case len(x.local) > 0 && !x.isPosted:
+		x.isPosted = true
+		t.host.Post(func() {
+			x.isPosted = false
+			t.review(id)
+		})
+	}
+}
+
+// contenders returns the claims at this router and at the reachable ones.
+func (x *contest) contenders() (all []contender) {
+	for _, c := range x.local {
+		all = append(all, contender{&c.claim, c.conn})
+	}
+	for _, c := range x.remote {
+		if c.router.IsReachable() {
+			all = append(all, contender{&c.claim, c.router})
+		}
+	}
+	return all
+}
+
+// review applies the rules of EDGE 7.2 to this router's claims to an id, and announces the result.
+func (t *Table) review(id string) {
+	x := t.ids[id]
+	if x == nil {
+		return
+	}
+	all := t.watchHolders(x, t.displaceImplied(x, t.replacePredecessors(x)))
+	t.refuseDuplicates(x, all)
+	isHeld := slices.ContainsFunc(all, func(c contender) bool { return c.standing != waiting })
+	if !isHeld && len(all) > 0 {
+		first := firstOf(all, waiting)
+		if i := slices.IndexFunc(x.local, func(c *localClaim) bool { return &c.claim == first.claim }); i >= 0 {
+			t.admit(x.local[i])
+		}
+	}
+	for _, c := range x.local {
+		if key := c.key(); key != c.announced {
+			t.host.Announce(c.announced, key, len(x.remote) > 0)
+			c.announced = key
+		}
+	}
+	t.scheduleReview(id, x, len(all) > 1)
+	if len(x.local)+len(x.remote) == 0 {
+		delete(t.ids, id)
+	}
+}
+
+// replacePredecessors ends the connections that their routers have abandoned, and passes the id from
+// a holder to its successor. It returns the claims that nothing replaces.
+func (t *Table) replacePredecessors(x *contest) []contender {
+	all, abandoned := x.contenders(), map[Ticket]bool{}
+	holders := slices.DeleteFunc(slices.Clone(all), func(c contender) bool { return c.standing == waiting })
+	for _, c := range all {
+		for _, ticket := range c.predecessors {
+			abandoned[ticket] = true
+		}
+	}
+	for _, c := range slices.Clone(x.local) {
+		switch {
+		case abandoned[c.Ticket]:
+			t.remove(c)
+			c.conn.Replace()
+		case c.standing == waiting && slices.ContainsFunc(holders, func(h contender) bool { return c.Replaces(h.Ticket) }):
+			t.admit(c)
+		}
+	}
+	return slices.DeleteFunc(all, func(c contender) bool { return abandoned[c.Ticket] })
+}
+
+// displaceImplied ends the claims that only the role implies, if policy assigns the id to another.
+// It returns the remaining claims of all.
+func (t *Table) displaceImplied(x *contest, all []contender) []contender {
+	if !slices.ContainsFunc(all, func(c contender) bool { return c.title == Assigned }) {
+		return all
+	}
+	for _, c := range slices.Clone(x.local) {
+		if c.title == Implied {
+			t.remove(c)
+			c.conn.Displace(c.id)
+		}
+	}
+	return slices.DeleteFunc(all, func(c contender) bool { return c.title == Implied })
+}
+
+func (t *Table) admit(c *localClaim) {
+	c.standing, c.admittedAt = holding, t.host.Now()
+	c.conn.Admit()
+}
+
+// deadline returns until when a holder may stay silent. It sends no heartbeats before it is admitted.
+func (c *localClaim) deadline() time.Duration {
+	_, deadline := c.conn.Signs()
+	return max(deadline, c.admittedAt+c.conn.Patience())
+}
+
+// watchHolders finds out whether the holders of a contested id live, and ends those that are silent.
+// It returns the remaining claims of all.
+func (t *Table) watchHolders(x *contest, all []contender) []contender {
+	now := t.host.Now()
+	for _, c := range slices.Clone(x.local) {
+		if c.standing == waiting {
+			continue
+		}
+		if len(all) == 1 {
+			c.standing, c.age, c.isContested = holding, 0, false
+			continue
+		}
+		if !c.isContested {
+			c.isContested, c.contestedAt = true, now
+		}
+		switch readAt, _ := c.conn.Signs(); {
+		case now >= c.deadline():
+			all = slices.DeleteFunc(all, func(other contender) bool { return other.claim == &c.claim })
+			t.remove(c)
+			c.conn.Expire()
+		case readAt > c.contestedAt+c.conn.Patience(): // earlier data may be the last of a process that has ended
+			c.standing, c.age = proven, (c.contestedAt - c.admittedAt).Truncate(time.Millisecond)
+		}
+	}
+	return all
+}
+
+// refuseDuplicates ends the claims that wait for a live holder. Two claims hold an id if their
+// routers admitted them without knowing of each other. If both live, the later one ends.
+func (t *Table) refuseDuplicates(x *contest, all []contender) {
+	first := firstOf(all, proven)
+	if first.claim == nil {
+		return
+	}
+	for _, c := range slices.Clone(x.local) {
+		if c.standing == waiting || (c.standing == proven && first.precedes(&c.claim)) {
+			t.remove(c)
+			c.conn.Refuse(c.id, first.at.Place())
+		}
+	}
+}
+
+// firstOf returns the claim of a standing that precedes the others, or the zero value.
+func firstOf(all []contender, s standing) (first contender) {
+	for _, c := range all {
+		if c.standing == s && (first.claim == nil || c.precedes(first.claim)) {
+			first = c
+		}
+	}
+	return first
+}
+
+// scheduleReview repeats the review while this router has a holder whose id is contested.
+func (t *Table) scheduleReview(id string, x *contest, isContested bool) {
+	i := slices.IndexFunc(x.local, func(c *localClaim) bool { return c.standing != waiting })
+	if i < 0 || !isContested || x.hasTimer {
+		return
+	}
+	x.hasTimer = true
+	t.host.AfterHeartbeat(x.local[i].deadline()-t.host.Now(), func() {
+		x.hasTimer = false
+		t.review(id)
+	})
+}
