@@ -100,7 +100,7 @@ func (f *forwarding) disturb() {
 		unblock = f.Network.Block(Pick(f.random, victim.Uplink, victim.Downlink))
 		time.Sleep(UpTo(f.random, time.Second))
 	}
-	fault := Pick(f.random, "cut", "cut", "outage", "kill", "kill", "stop", "transfer", "power failure", "hub", "new store")
+	fault := Pick(f.random, "cut", "cut", "outage", "kill", "kill", "stop", "transfer", "power failure", "hub", "new store", "dead end", "dead end")
 	f.note(source.queue, "has sent", source.sent, "before", fault, "at", host.ID)
 	switch fault {
 	case "outage":
@@ -127,12 +127,41 @@ func (f *forwarding) disturb() {
 	case "new store":
 		f.replaceStore(source, victim, unblock)
 		return
+	case "dead end":
+		f.leaveDeadEnd(victim, unblock)
+		return
 	}
 	f.Network.Reset(victim.Link)
 	unblock()
 	time.Sleep(UpTo(f.random, Pick(f.random, time.Second, 15*time.Second)))
 	if Chance(f.random, 2) {
 		f.receive()
+	}
+}
+
+// leaveDeadEnd resets a spoke's connections at its own end only, and may restart it. The hub must reach the spoke again long before
+// the idle time-out of 16 s ends the dead connections (EDGE 7).
+func (f *forwarding) leaveDeadEnd(victim *Spoke, unblock func()) {
+	limit := 5 * time.Second // a connector waits for 2 s
+	for _, r := range victim.Members {
+		f.ResetAt(r, f.hub)
+	}
+	unblock()
+	if len(victim.Members) == 1 && Chance(f.random, 3) {
+		f.note("and a restart")
+		victim.Kill()
+		Start(victim.Members...)
+		limit = 8 * time.Second // the hub waits for 5 s of silence
+	}
+	time.Sleep(limit)
+	s := f.hub.Connect(f)
+	defer s.Conn.Cut()
+	queue := f.inbox
+	if i := slices.IndexFunc(f.sources, func(s *forwardSource) bool { return s.Spoke == victim }); i >= 0 {
+		queue = f.sources[i].queue
+	}
+	if l := s.Receiver(queue, Browsing); !l.Within(time.Second, l.IsAnswered) || l.Refused() {
+		f.Fatalf("the hub does not reach %s %v after the reset", queue, limit)
 	}
 }
 

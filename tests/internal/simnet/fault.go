@@ -112,6 +112,27 @@ func (n *Network) Reset(paths Paths) {
 	n.changed.Broadcast()
 }
 
+// ResetAt ends the connections on paths at the named host only, as a NAT does that has lost its mappings. Their other ends stay
+// open and receive nothing more, and what they send is lost.
+func (n *Network) ResetAt(name string, paths Paths) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if c.unaware != nil || !(paths(c.from.name, c.to.name) || paths(c.to.name, c.from.name)) {
+			continue
+		}
+		switch name {
+		case c.from.name:
+			c.unaware = c.to
+			c.inner[0].Close()
+		case c.to.name:
+			c.unaware = c.from
+			c.inner[1].Close()
+		}
+	}
+	n.changed.Broadcast()
+}
+
 // Crash takes the host off the network permanently, as the end of its process does. The bytes that it has written still travel. Its
 // peers then see the end of their connections, which they do not while their paths are blocked.
 func (h *Host) Crash() {

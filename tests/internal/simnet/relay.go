@@ -11,7 +11,11 @@ import (
 // relay carries one direction of a connection. The end of the stream travels as the bytes do.
 func (n *Network) relay(c *conn, from, to *Host, in, out *socket.Pipe) {
 	defer n.relayEnded(c)
-	defer passEnd(in, out)
+	defer func() {
+		if !n.isUnaware(c, to) {
+			passEnd(in, out)
+		}
+	}()
 	segment := make([]byte, 1<<10)
 	for {
 		size, err := in.Read(segment)
@@ -89,15 +93,22 @@ func (n *Network) latencyOf(from, to *Host) time.Duration {
 	return n.latency + n.delay(from, to)
 }
 
-// arrive waits for a time, and then while a path is blocked. It reports false if the connection was reset.
+// arrive waits for a time, and then while a path is blocked. It reports false if the connection was reset, at both ends or at the sender's.
 func (n *Network) arrive(c *conn, from, to *Host, after time.Duration) bool {
 	time.Sleep(after)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for !c.reset && n.blocked(from, to) {
+	for !c.reset && c.unaware != to && n.blocked(from, to) {
 		n.changed.Wait()
 	}
-	return !c.reset
+	return !c.reset && c.unaware != to
+}
+
+// isUnaware reports whether a host must not learn that its connection has ended.
+func (n *Network) isUnaware(c *conn, h *Host) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return c.unaware == h
 }
 
 func (n *Network) relayEnded(c *conn) {

@@ -75,6 +75,7 @@ type conn struct {
 	inner    [2]*socket.Pipe // the relays' ends of the pipes
 	relays   int             // the number that still run
 	reset    bool
+	unaware  *Host // the host whose end stays open after ResetAt, or nil
 }
 
 // An endpoint is a host's end of a connection. Servers expect TCP addresses.

@@ -33,6 +33,11 @@ func TestWhatArrivesAndWhen(t *testing.T) {
 		{"block", func(n *Network, _ *Host) { time.AfterFunc(time.Hour, n.Block(Between("b", "a"))) }, "bytes", time.Hour + latency},
 		{"block of other hosts", func(n *Network, _ *Host) { n.Block(Between("a", "c")) }, "bytes", 2 * latency},
 		{"reset", func(n *Network, _ *Host) { time.AfterFunc(latency/2, func() { n.Reset(Around("a")) }) }, "", latency / 2},
+		{"reset at the reader", func(n *Network, _ *Host) { time.AfterFunc(latency/2, func() { n.ResetAt("b", Around("a")) }) }, "", latency / 2},
+		{"reset at the writer, which the reader does not notice", func(n *Network, _ *Host) {
+			time.AfterFunc(latency/2, func() { n.ResetAt("a", Around("a")) })
+			time.AfterFunc(time.Hour, func() { n.Reset(Around("a")) })
+		}, "", time.Hour},
 		{"crash before the write", func(_ *Network, a *Host) { a.Crash() }, "", latency},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -35,6 +35,11 @@ func (s *Simulation) LoseTraffic(from, to *Router) (reset func()) {
 	}
 }
 
+// ResetAt ends the connections between two routers at the first only. The second keeps them, and hears nothing more on them.
+func (s *Simulation) ResetAt(r, unaware *Router) {
+	s.Network.ResetAt(r.ID, simnet.Between(r.ID, unaware.ID))
+}
+
 // KillAndWait kills a router, and waits until its neighbours have noticed.
 func KillAndWait(r *Router) {
 	r.Process.Kill()
