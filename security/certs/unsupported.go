@@ -30,12 +30,19 @@ func Unsupported(c *x509.Certificate, trustAnchor bool) string {
 	return fmt.Sprintf("the certificate of %.200s %s", Shown(c), why)
 }
 
-// Explain adds the cause and the remedy to the error of a TLS handshake, if the peer's chain has an unsupported certificate.
+// Explain adds the subject of a refused certificate to the error of a TLS handshake, because the peer's address may not identify it.
+// If the peer's chain has an unsupported certificate, it adds the cause and the remedy.
 func Explain(err error) error {
-	if failed, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return explainChain(err, failed.UnverifiedCertificates)
+	failed, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	if !ok || len(failed.UnverifiedCertificates) == 0 {
+		return err
 	}
-	return err
+	chain := failed.UnverifiedCertificates
+	if Unsupported(chain[0], false) == "" { // otherwise explainChain names it
+		// A recorded failure is shortened, so the subject precedes the cause.
+		err = fmt.Errorf("tls: failed to verify certificate %.200q: %w", Shown(chain[0]), failed.Err)
+	}
+	return explainChain(err, chain)
 }
 
 func explainChain(err error, chain []*x509.Certificate) error {

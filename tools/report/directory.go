@@ -107,8 +107,10 @@ func (o routerOption) forgetCommand(broker string) safetext.Command {
 
 // forgetStep returns the suggestion to forget a broker by a request to this router.
 func (s *routerState) forgetStep(broker string) step {
-	return step{s.targetOption().forgetCommand(broker), "only if the broker is gone permanently: names that no other broker has become ordinary addresses"}
+	return step{s.targetOption().forgetCommand(broker), forgetAdvice}
 }
+
+const forgetAdvice = "only if the broker is gone permanently: names that no other broker has become ordinary addresses"
 
 func (s *routerState) conflictStep(advice string) step {
 	return s.targetOption().qdmanage("query", "--type", "nameConflict").advising(advice)
