@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -33,6 +34,9 @@ func TestForwarding(t *testing.T) {
 				f.disturb()
 			}
 			f.finish()
+			for _, spoke := range []*Spoke{f.target, f.sources[0].Spoke, f.sources[1].Spoke} { // few seeds have this fault at every kind of spoke
+				f.leaveDeadEnd(spoke, Nothing)
+			}
 		})
 	})
 }
@@ -85,13 +89,17 @@ func (f *forwarding) build() {
 func (f *forwarding) newSpoke(id string, sections ...string) *Spoke {
 	kind := Pick(f.random, SpokeKinds...)
 	f.note(id, kind, strings.Fields(strings.Join(sections, "")))
-	return NewSpoke(f.hub, id, kind, sections...)
+	return NewSpoke(f.hub, id, kind, append(sections, QueueSection(probeQueue(id)))...)
 }
 
 // disturb has a source send a burst, and causes faults while that is on its way.
 func (f *forwarding) disturb() {
 	source := Pick(f.random, f.sources...)
 	victim := Pick(f.random, source.Spoke, f.target)
+	fault := Pick(f.random, "cut", "cut", "outage", "kill", "kill", "stop", "transfer", "power failure", "hub", "new store", "dead end", "dead end")
+	if fault == "dead end" { // its time limit does not allow for the recovery from an earlier fault
+		time.Sleep(20 * time.Second)
+	}
 	host := victim.Host()
 	f.send(source)
 	time.Sleep(UpTo(f.random, 4*f.latency))
@@ -100,7 +108,6 @@ func (f *forwarding) disturb() {
 		unblock = f.Network.Block(Pick(f.random, victim.Uplink, victim.Downlink))
 		time.Sleep(UpTo(f.random, time.Second))
 	}
-	fault := Pick(f.random, "cut", "cut", "outage", "kill", "kill", "stop", "transfer", "power failure", "hub", "new store", "dead end", "dead end")
 	f.note(source.queue, "has sent", source.sent, "before", fault, "at", host.ID)
 	switch fault {
 	case "outage":
@@ -156,14 +163,16 @@ func (f *forwarding) leaveDeadEnd(victim *Spoke, unblock func()) {
 	time.Sleep(limit)
 	s := f.hub.Connect(f)
 	defer s.Conn.Cut()
-	queue := f.inbox
-	if i := slices.IndexFunc(f.sources, func(s *forwardSource) bool { return s.Spoke == victim }); i >= 0 {
-		queue = f.sources[i].queue
-	}
-	if l := s.Receiver(queue, Browsing); !l.Within(time.Second, l.IsAnswered) || l.Refused() {
-		f.Fatalf("the hub does not reach %s %v after the reset", queue, limit)
+	l := s.Sender(Anonymous, probeQueue(victim.Members[0].ID))
+	if d := l.Send(Text("probe")); !l.Within(time.Second, d.Answered) {
+		f.Fatalf("a message from the hub does not reach %s %v after the reset", victim.Members[0].ID, limit)
+	} else {
+		d.ExpectOutcome(amqp.CodeAccepted)
 	}
 }
+
+// probeQueue returns the queue that shows whether a spoke is reached, for the id of the spoke or of one of its routers.
+func probeQueue(id string) string { return "probe." + id[:1] }
 
 // replaceStore first takes what the target has. A source loses the rest with its store.
 func (f *forwarding) replaceStore(source *forwardSource, victim *Spoke, unblock func()) {
