@@ -31,6 +31,10 @@ const (
 
 	entryForwarded entryKind = 'f' // at the target, the senderRecord of a forwarding link
 	entryForwarder entryKind = 'o' // at the source, the forwardRecord of a queue with forwardTo
+
+	// entryStamp has the last message of a senderRecord, in the record's page. It is an entry of its own
+	// because release 0.5.0 skips an unknown kind, but would misread a longer record.
+	entryStamp entryKind = 't'
 )
 
 // A ledgerEntry is embedded in a value that must survive a restart or failover so that links can be
@@ -108,10 +112,14 @@ func (g *ledger) writePage(k *core, p *ledgerPage) {
 	if len(p.entries) == 0 {
 		return
 	}
-	page := make([]byte, 0, 40*len(p.entries))
+	page := make([]byte, 0, 80*len(p.entries))
 	for _, e := range p.entries {
 		g.scratch = e.value.appendEntry(g.scratch[:0])
 		page = appendSized(append(page, byte(e.kind)), g.scratch)
+		if r, ok := e.value.(*senderRecord); ok {
+			g.scratch = r.appendStamp(g.scratch[:0])
+			page = appendSized(append(page, byte(entryStamp)), g.scratch)
+		}
 	}
 	p.seq = k.appendToRecord(ledgerName, page)
 }

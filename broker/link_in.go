@@ -138,13 +138,16 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 			l.tag = append(l.tag[:0], t.DeliveryTag[:min(len(t.DeliveryTag), amqp.MaxTag)]...)
 		}
 		if l.forward != nil {
-			l.number, ok = l.forward.readTag(t.DeliveryTag)
-			if !ok {
+			m, inOrder := l.forward.readTag(t.DeliveryTag)
+			if !inOrder {
 				l.detachWithError(k, errForwardGap)
 				return nil
 			}
+			l.noteNumber(m)
 		} else if l.record != nil {
-			l.number, l.resent = queuelink.ParseNumber(t.DeliveryTag)
+			m, resent := queuelink.ParseNumber(t.DeliveryTag)
+			l.noteNumber(m)
+			l.resent = resent
 		}
 	}
 	if t.State != nil {

@@ -317,7 +317,7 @@ func TestEndedSenderWithManyGapsIsCharged(t *testing.T) {
 			DesiredCapabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.Resume})})
 		want[*amqp.Attach](r.peer)
 		for i := range uint64(100) {
-			r.wantAccepted(r.post(amqp.Transfer{DeliveryTag: queuelink.AppendNumber(nil, 1+i*step, false)}, message("m")))
+			r.wantAccepted(r.post(amqp.Transfer{DeliveryTag: queuelink.AppendNumber(nil, queuelink.Stamped{Number: 1 + i*step}, false)}, message("m")))
 		}
 		mustSucceed(t, b.Delete(name, false, false))
 		want[*amqp.Detach](r.peer)

@@ -74,6 +74,7 @@ func inherit(s clusterStore) *inheritance {
 		if !r.applied.IsEmpty() {
 			r.stored = r.applied
 			left.add(&r.entry)
+			left.entries[entryStamp] = append(left.entries[entryStamp], r.appendStamp(nil))
 		}
 	}
 	return left

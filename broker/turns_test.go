@@ -190,14 +190,14 @@ func TestWaitingMessageOfALostLinkIsDropped(t *testing.T) {
 	binding := queuelink.Binding{LinkID: queuelink.LinkID{Binding: "b", Serial: 1}, Router: "R"}
 	store := queuelink.ParseStore(attach(binding.AddTo(nil)).Properties)
 	l := r.handles
-	r.wantAccepted(r.post(amqp.Transfer{Handle: l, DeliveryTag: queuelink.AppendNumber(nil, 1, false)}, costlyMessage("stored")))
+	r.wantAccepted(r.post(amqp.Transfer{Handle: l, DeliveryTag: queuelink.AppendNumber(nil, queuelink.Stamped{Number: 1}, false)}, costlyMessage("stored")))
 	release := holdTurns(t, b)
-	r.post(amqp.Transfer{Handle: l, DeliveryTag: queuelink.AppendNumber(nil, 2, false)}, costlyMessage("waiting"))
+	r.post(amqp.Transfer{Handle: l, DeliveryTag: queuelink.AppendNumber(nil, queuelink.Stamped{Number: 2}, false)}, costlyMessage("waiting"))
 	r.send(&amqp.Detach{Handle: l, Closed: true, Error: &amqp.Error{Condition: queuelink.PathLost}})
 	want[*amqp.Detach](r.peer)
-	numbers, _ := queuelink.ParseEnqueued(attach(queuelink.Inquiry{LinkID: binding.LinkID, Store: store.ID}.AddTo(nil)).Properties)
+	answer, _ := queuelink.ParseAnswer(attach(queuelink.Inquiry{LinkID: binding.LinkID, Store: store.ID}.AddTo(nil)).Properties)
 	for number, want := range map[uint64]bool{1: true, 2: false} {
-		if has, known := numbers.Has(number); has != want || !known {
+		if has, known := answer.Enqueued.Has(number); has != want || !known {
 			t.Errorf("message %d is reported as enqueued: %v (known: %v), want %v", number, has, known, want)
 		}
 	}

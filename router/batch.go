@@ -22,6 +22,7 @@ type batch struct {
 	workIndex map[*Conn]int // indexes into work; used only above fewConnections
 	now       int64         // nanoseconds on the router's clock
 	second    uint32        // now, in whole seconds
+	nonce     uint32        // stamps the messages of one read that go to queues; 0 = not drawn yet (QUEUE 9.10)
 	counts    addressCounts
 	writes    writePolicy
 
@@ -207,6 +208,7 @@ var batchPool = sync.Pool{New: func() any { return new(batch) }}
 func (r *Router) newBatch() *batch {
 	b := batchPool.Get().(*batch)
 	b.setTime(r.now())
+	b.nonce = 0
 	return b
 }
 

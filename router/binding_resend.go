@@ -101,7 +101,7 @@ type inquiry struct {
 	beside  *brokerLink // a new link to the same store, whose broker is asked; nil = ask the lost link's
 	timer   *Timer      // ends the attempt, or the pause after it
 	backoff time.Duration
-	answer  *queuelink.Numbers
+	answer  *queuelink.Answer
 	refused bool // the lost link's broker has another message store now, and cannot answer
 }
 
@@ -175,12 +175,12 @@ func (q *inquiry) pause() {
 }
 
 func (q *inquiry) readAnswer(a *amqp.Attach) {
-	numbers, answered := queuelink.ParseEnqueued(a.Properties)
+	answer, answered := queuelink.ParseAnswer(a.Properties)
 	switch {
 	case answered:
-		q.answer = &numbers
+		q.answer = &answer
 	case q.beside != nil:
-		q.answer = &queuelink.UnknownNumbers
+		q.answer = &queuelink.Answer{Enqueued: queuelink.UnknownNumbers}
 	default:
 		q.refused = true
 	}

@@ -102,6 +102,7 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 // total size. Its errors are those of Input.
 func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 	c.reader.b.writes = c.reader.writePolicy()
+	c.reader.b.nonce = 0
 	c.parsing.Store(true)
 	n, err = c.locked.eng.Input(buf)
 	c.reader.leaveReadBuffer()

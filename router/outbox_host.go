@@ -62,8 +62,8 @@ func (bl *brokerLink) Loss() outbox.Loss {
 		return outbox.Loss{Host: bl.queueHost, Final: true, Repeat: !bl.rejectsInDoubt, Cause: bl.failure, Refusal: external.RefusalIn(bl.failure)}
 	}
 	loss := outbox.Loss{Host: bl.queueHost, OtherShards: bl.isAnotherShard()}
-	if bl.inquiry != nil {
-		loss.Answer = bl.inquiry.answer
+	if q := bl.inquiry; q != nil && q.answer != nil {
+		loss.Answer, loss.Reused = &q.answer.Enqueued, q.answer.IsOfOtherMessages(bl.sentStamp)
 	}
 	loss.Final = loss.Answer != nil || (loss.OtherShards && !qb.awaitsHost())
 	loss.ViaDispatch = bl.store.ID == "" || (loss.Final && qb.hasLinkViaDispatch())

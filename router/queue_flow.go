@@ -106,8 +106,9 @@ type brokerFlow struct {
 	rejectedAt atomic.Int64 // when an external shard was last found to be full; only the invariants read it
 
 	// At the client's router, guarded by the client's connection.
-	feedsClient bool   // the link delivers to a client's consumer; set before any credit
-	numbered    uint64 // the sequence number of the latest message sent on a sender's link
+	feedsClient bool                       // the link delivers to a client's consumer; set before any credit
+	numbered    uint64                     // the sequence number of the latest message sent on a sender's link
+	doubts      map[uint64]queuelink.Stamp // the stamps of the messages that had no outcome when the link ended, by number
 	consumerRecord
 
 	outClosed   atomic.Bool // on a client sender's link: out has ended, which the core may not know yet

@@ -44,18 +44,17 @@ func HopOf(address string) uint64 {
 
 // AppendForwardTag appends the delivery tag of a forwarded message. position counts the link's
 // deliveries, so that a gap shows.
-func AppendForwardTag(b []byte, position uint16, number uint64) []byte {
-	return binary.AppendUvarint(binary.BigEndian.AppendUint16(b, position), number)
+func AppendForwardTag(b []byte, position uint16, m Stamped) []byte {
+	return m.Append(binary.BigEndian.AppendUint16(b, position))
 }
 
-// ParseForwardTag reads a forwarded message's sequence number and position on its link from its
-// delivery tag. The number is 0 if the tag is malformed.
-func ParseForwardTag(tag []byte) (position uint16, number uint64) {
+// ParseForwardTag reads a forwarded message's sequence number, stamp and position on its link from
+// its delivery tag. The number is 0 if the tag is malformed.
+func ParseForwardTag(tag []byte) (position uint16, m Stamped) {
 	if len(tag) < 3 {
-		return 0, 0
+		return 0, Stamped{}
 	}
-	number, _ = binary.Uvarint(tag[2:])
-	return binary.BigEndian.Uint16(tag), number
+	return binary.BigEndian.Uint16(tag), ParseStamped(tag[2:])
 }
 
 // RefusesForNow reports whether the rejection of a forwarded message is due to the state of its

@@ -11,28 +11,29 @@ import (
 // The router numbers the unsettled messages of a sender's broker link from 1, in their delivery
 // tags. After the link's loss it asks the broker which of the numbers it has enqueued (QUEUE 9.3).
 
-// numberTagSize is the size of a delivery tag with a number. Other tags of a router have 8 bytes.
+// numberTagSize is the size of a delivery tag with a number and no stamp. Other tags of a router
+// have 8 bytes.
 const numberTagSize = 7
 
 const resentFlag = 1 << (8*numberTagSize - 1)
 
 // AppendNumber appends the delivery tag of a numbered message. resent says that a broker may have
-// had it in memory before.
-func AppendNumber(b []byte, number uint64, resent bool) []byte {
+// had it in memory before. The stamp has only a nonce, and must be zero unless [Store.TakesStamps].
+func AppendNumber(b []byte, m Stamped, resent bool) []byte {
 	if resent {
-		number |= resentFlag
+		m.Number |= resentFlag
 	}
-	return binary.LittleEndian.AppendUint64(b, number)[:len(b)+numberTagSize]
+	return m.Stamp.Append(binary.LittleEndian.AppendUint64(b, m.Number)[:len(b)+numberTagSize])
 }
 
-// ParseNumber reads a message's number, and whether it is resent, from its delivery tag. The number
-// is 0 if the tag has none.
-func ParseNumber(tag []byte) (number uint64, resent bool) {
-	if len(tag) != numberTagSize {
-		return 0, false
+// ParseNumber reads a message's number and stamp, and whether it is resent, from its delivery tag.
+// The number is 0 if the tag has none.
+func ParseNumber(tag []byte) (m Stamped, resent bool) {
+	if len(tag) != numberTagSize && len(tag) != numberTagSize+nonceSize {
+		return Stamped{}, false
 	}
-	number = uint64(binary.LittleEndian.Uint32(tag)) | uint64(binary.LittleEndian.Uint32(tag[3:]))<<24
-	return number &^ resentFlag, number&resentFlag != 0
+	number := uint64(binary.LittleEndian.Uint32(tag)) | uint64(binary.LittleEndian.Uint32(tag[3:]))<<24
+	return Stamped{number &^ resentFlag, parseStamp(tag[numberTagSize:])}, number&resentFlag != 0
 }
 
 // Numbers is a set of the sequence numbers of a link's messages, by which a broker reports which of
@@ -164,6 +165,7 @@ type Inquiry struct {
 const (
 	propertyInquiry  amqp.Symbol = "qd.inquiry"
 	propertyEnqueued amqp.Symbol = "qd.enqueued"
+	propertyLast     amqp.Symbol = "qd.last"
 )
 
 // AddTo returns link properties with the inquiry added.
@@ -178,15 +180,19 @@ func ParseInquiry(properties amqp.Raw) (q Inquiry, ok bool) {
 	return Inquiry{LinkID{field[string](f, 0), field[uint64](f, 1)}, field[string](f, 2)}, f != nil
 }
 
-// WithEnqueued returns the link properties by which a broker reports which messages of a lost link
-// it has enqueued.
-func WithEnqueued(properties amqp.Raw, s *Numbers) amqp.Raw {
-	return withProperty(properties, propertyEnqueued, s.Append(nil))
+// AddTo returns the link properties by which a broker reports which messages of a lost link it has
+// enqueued.
+func (a *Answer) AddTo(properties amqp.Raw) amqp.Raw {
+	if a.Last.Number != 0 {
+		properties = withProperty(properties, propertyLast, a.Last.Append(nil))
+	}
+	return withProperty(properties, propertyEnqueued, a.Enqueued.Append(nil))
 }
 
-// ParseEnqueued reads from link properties which messages of a lost link the broker has enqueued.
+// ParseAnswer reads from link properties which messages of a lost link the broker has enqueued.
 // ok is false if the peer has not answered the inquiry.
-func ParseEnqueued(properties amqp.Raw) (s Numbers, ok bool) {
+func ParseAnswer(properties amqp.Raw) (a Answer, ok bool) {
 	encoded, ok := property(properties, propertyEnqueued).([]byte)
-	return ParseNumbers(encoded), ok
+	last, _ := property(properties, propertyLast).([]byte)
+	return Answer{ParseNumbers(encoded), ParseStamped(last)}, ok
 }

@@ -11,14 +11,16 @@ import (
 func TestNumberTagSurvivesEncoding(t *testing.T) {
 	for _, number := range []uint64{1, 1 << 24, 0x12345678abcdef, resentFlag - 1} {
 		for _, resent := range []bool{false, true} {
-			b := AppendNumber([]byte("x"), number, resent)
-			if got, gotResent := ParseNumber(b[1:]); b[0] != 'x' || got != number || gotResent != resent {
-				t.Errorf("%#x, resent %v: %x is read as %#x, resent %v", number, resent, b, got, gotResent)
+			for _, m := range []Stamped{{Number: number}, {number, Stamp{Nonce: 0xfffffffe}}} {
+				b := AppendNumber([]byte("x"), m, resent)
+				if got, gotResent := ParseNumber(b[1:]); b[0] != 'x' || got != m || gotResent != resent {
+					t.Errorf("%#x, resent %v: %x is read as %#x, resent %v", m, resent, b, got, gotResent)
+				}
 			}
 		}
 	}
 	for _, size := range []int{0, 6, 8} {
-		if got, resent := ParseNumber(slices.Repeat([]byte{0xff}, size)); got != 0 || resent {
+		if got, resent := ParseNumber(slices.Repeat([]byte{0xff}, size)); got != (Stamped{}) || resent {
 			t.Errorf("a tag of %d bytes is read as %#x, resent %v, want no number", size, got, resent)
 		}
 	}
@@ -30,8 +32,8 @@ func TestNumbersHaveWhatWasAdded(t *testing.T) {
 		for _, n := range added {
 			s.Add(n)
 		}
-		answer, _ := ParseEnqueued(WithEnqueued(nil, &s))
-		sets := map[string]Numbers{"clone": s.Clone(), "decoded set": ParseNumbers(s.Append(nil)), "answer": answer}
+		answer, _ := ParseAnswer((&Answer{Enqueued: s}).AddTo(nil))
+		sets := map[string]Numbers{"clone": s.Clone(), "decoded set": ParseNumbers(s.Append(nil)), "answer": answer.Enqueued}
 		s.Add(4) // changes none of them
 		for name, set := range sets {
 			if set.IsEmpty() != (added == nil) {

@@ -42,6 +42,7 @@ type Message struct {
 	repeats    uint8 // how often the message was in doubt at an external broker
 	passed     uint8 // how many shards have rejected the message; see PassOver
 	format     uint32
+	nonce      uint32 // the stamp with which the message was last sent
 	group      uint64
 	via        Link   // the link on which the message was last sent
 	number     uint64 // the message's number on via
@@ -99,11 +100,16 @@ func (k *Message) Delivery() any { return k.delivery }
 // Via returns the link on which the message was last sent, or nil.
 func (k *Message) Via() Link { return k.via }
 
-// Sent records that the message is sent on the link via, with the given number. It appends the
-// delivery tag to b and returns the result.
-func (k *Message) Sent(via Link, number uint64, now int64, b []byte) []byte {
-	k.state, k.via, k.number, k.sentAt, k.heldSince = sent, via, number, now, 0
-	return queuelink.AppendNumber(b, number, k.wasSent)
+// Sent records that the message is sent on the link via, with the given number and stamp. It
+// appends the delivery tag to b and returns the result.
+func (k *Message) Sent(via Link, m queuelink.Stamped, now int64, b []byte) []byte {
+	k.state, k.via, k.number, k.nonce, k.sentAt, k.heldSince = sent, via, m.Number, m.Stamp.Nonce, now, 0
+	return queuelink.AppendNumber(b, m, k.wasSent)
+}
+
+// Stamped returns the number and stamp with which the message was last sent.
+func (k *Message) Stamped() queuelink.Stamped {
+	return queuelink.Stamped{Number: k.number, Stamp: queuelink.Stamp{Nonce: k.nonce}}
 }
 
 // Wait makes a new message wait for a link. If the message belongs to a transaction t, the commit

@@ -74,7 +74,7 @@ func (w *world) Send(k *Message, _ Transfer) {
 	w.full = w.oneByOne
 	w.link.numbered++
 	w.link.inFlight = append(w.link.inFlight, k)
-	k.Sent(w.link, w.link.numbered, 1, nil)
+	k.Sent(w.link, queuelink.Stamped{Number: w.link.numbered}, 1, nil)
 }
 
 func (w *world) Settle(k *Message, outcome amqp.Raw) {
@@ -181,6 +181,8 @@ func TestFateOfAMessageWithoutALink(t *testing.T) {
 	}{
 		"not asked yet":   {},
 		"stored":          {loss: Loss{Answer: &stored}, refused: true, want: [2]string{"accepted", "accepted"}},
+		"number reused":   {loss: Loss{Answer: &stored, Reused: true, Final: true}},
+		"reused, no copy": {loss: Loss{Answer: &stored, Reused: true, Final: true}, noCopy: true, want: [2]string{doubt, "modified"}},
 		"not stored":      {loss: Loss{Answer: &queuelink.Numbers{}, Final: true}},
 		"forgotten":       {loss: Loss{Answer: &queuelink.Numbers{}, Final: true}, after: timing.SendMemory, want: [2]string{doubt, "modified"}},
 		"unknown":         {loss: Loss{Answer: &queuelink.UnknownNumbers, Final: true}, want: [2]string{doubt, "modified"}},

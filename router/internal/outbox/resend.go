@@ -27,6 +27,7 @@ type Link interface {
 type Loss struct {
 	Host        queuelink.Host
 	Answer      *queuelink.Numbers // the numbers of the messages that the broker has enqueued; nil until it answers
+	Reused      bool               // Answer is about other messages that had the same numbers, so it proves nothing (QUEUE 9.10)
 	Final       bool               // no further answer will arrive
 	ViaDispatch bool               // Qpid Dispatch is on the path, so the broker cannot answer
 	Repeat      bool               // the broker is external, and a duplicate is better than a rejection
@@ -210,7 +211,9 @@ const maxRepeats = 3
 // to wait for the broker's answer.
 func (p *pass) resolve(k *Message, loss Loss) {
 	enqueued, known := false, false
-	if loss.Answer != nil {
+	if loss.Reused { // a duplicate is better than a loss
+		known = !k.dropped
+	} else if loss.Answer != nil {
 		enqueued, known = loss.Answer.Has(k.number)
 		known = known && (!loss.Answer.IsEmpty() || p.now-k.sentAt < int64(timing.SendMemory)) // after SendMemory, an empty answer may mean that the broker's record has expired
 	}
