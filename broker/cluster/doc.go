@@ -40,7 +40,7 @@
 //	log.db, log/   the Raft log and the votes; see package raftlog. A [trimmer] bounds its size
 //	snapshot.json  the index up to which the log may be trimmed, and the membership at that index
 //	incoming.db    a snapshot from the leader that is about to replace the store
-//	members.json   the last known protocol version of each member; see [format.Cluster]
+//	members.json   the last known protocol version of each member (see [format.Cluster]), and this member's id
 //
 // # Startup
 //

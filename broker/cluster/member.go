@@ -185,6 +185,9 @@ func New(o Options) (*Member, error) {
 	if err := m.versions.load(filepath.Join(o.Dir, versionsFile), o.Logf); err != nil {
 		return nil, err
 	}
+	if err := m.versions.claim(o.Dir, o.Member); err != nil {
+		return nil, err
+	}
 	m.space.limit.Store(unlimited)
 	m.clock = clock.New(o.Member, o.Clock)
 	m.netCtx, m.stopNet = context.WithCancel(context.Background())
@@ -202,6 +205,7 @@ func New(o Options) (*Member, error) {
 	} else if err != nil {
 		return nil, errors.Join(err, m.closeData())
 	}
+	m.versions.save() // before there is a log; after a failure, the first poll of the peers tries again
 	if id := m.shutdownID(); id != "" {
 		o.Logf("member %s: its store is clean, with the shutdown id %s", o.Member, id)
 	}

@@ -47,7 +47,7 @@ var remedies = map[Kind]string{
 	ClockDiffers:    "synchronize its clock, on which certificates, tokens and the absolute times of messages depend",
 	RouteBypassed:   "add that linkRoute, and let the client attach again",
 	SharedName:      "give each site's queues and topics their own names",
-	StoreCopied:     "stop the copy's clients, back it up with qdcluster --backup, and restore it with qdcluster store --restore",
+	StoreCopied:     "at the copy, stop the clients and remove the original's queues and topics with qdmanage delete; then back it up with qdcluster --backup, and restore it with qdcluster store --restore",
 	SubscriptionsSplit: "give both connectors the containerId that has the durable subscriptions. " +
 		"If both ids have some, first let the subscribers of the other id empty theirs and unsubscribe",
 	PolicyDiffers: "give every member the same policy and vhost sections",
