@@ -125,6 +125,16 @@ func TestReloadResultIsListed(t *testing.T) {
 	r.awaitEvent(router.ConfigurationRead, "needs a restart")
 }
 
+func TestLeftoverSubscriptionIsListedUntilItsTopicIsDeleted(t *testing.T) {
+	t.Parallel()
+	conf := listenerL + section("broker", "dataDir: "+t.TempDir())
+	start(t, conf+section("topic", "name: prices")+section("subscription", "name: prices::till")).shutDown()
+	r := start(t, conf)
+	r.wantListed(t, "the start", `(configuration info: The (topic|subscription) .* is in the store and not in the file.*\n){2}`)
+	r.manage("delete --type topic --name prices")
+	r.wantListed(t, "the deletion", "")
+}
+
 func TestWhatAStartFindsIsListed(t *testing.T) {
 	t.Parallel()
 	queue := section("queue", "name: q")
