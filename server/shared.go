@@ -36,11 +36,12 @@ type sharedExchange struct {
 	adopted    *config.SharedText // the last text that was taken from a store
 	fromFile   *config.SharedText // the last text that was accepted from the router's file; written with mu too
 
-	mu          sync.Mutex // guards the fields below
-	configured  bool       // the router has a sharedConfiguration section
-	copyFault   string     // why a follower's copy is missing or outdated
-	copyRemedy  string     // the remedy for copyFault
-	fileRefusal string     // why the last reload has refused the router's shared file
+	mu           sync.Mutex // guards the fields below
+	configured   bool       // the router has a sharedConfiguration section
+	copyFault    string     // why a follower's copy is missing or outdated
+	copyRemedy   string     // the remedy for copyFault
+	copyFailedAt time.Time  // when the last write of the copy has failed; zero if it has succeeded
+	fileRefusal  string     // why the last reload has refused the router's shared file
 
 	source  *shared.Source[followerPath] // nil unless the router serves its file
 	offer   shared.Reply                 // what it serves
@@ -173,6 +174,7 @@ func (s *Server) exchangeShared() {
 			s.adoptStoredText(storedText{})
 			unlock()
 		}
+		s.retrySharedCopy()
 		s.sendDueShared()
 		var tick <-chan time.Time
 		if active {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/config"
 	"qdrouter/internal/files/format"
@@ -151,12 +152,31 @@ func (s *Server) updateSharedCopy(cfg *config.Config) {
 	}
 	fault := ""
 	if err := x.stored.write(text); err != nil {
-		fault = fmt.Sprintf("it cannot keep serial %d of the shared file across a restart: %v", text.Serial, err)
-		s.logf(logging.Server, logging.Warning, "Router %s: %s", s.cfg.Router().Str("id"), fault)
+		fault = fmt.Sprintf("its copy of the shared file lacks serial %d, which it may have to fetch again after a restart: %v", text.Serial, err)
 	}
 	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.copyFault, x.copyRemedy = fault, "give the router a writable dataDir or stateDir, and reload it"
+	isNew := fault != "" && fault != x.copyFault
+	x.copyFault, x.copyRemedy = fault, "give the router a writable dataDir or stateDir with free space"
+	x.copyFailedAt = time.Time{}
+	if fault != "" {
+		x.copyFailedAt = time.Now()
+	}
+	x.mu.Unlock()
+	if isNew {
+		s.logf(logging.Server, logging.Warning, "Router %s: %s", s.cfg.Router().Str("id"), fault)
+	}
+}
+
+// retrySharedCopy writes the copy again after a failure, as often as the state file is retried.
+func (s *Server) retrySharedCopy() {
+	x := &s.shared
+	x.mu.Lock()
+	isDue := !x.copyFailedAt.IsZero() && time.Since(x.copyFailedAt) >= stateRetryInterval
+	x.mu.Unlock()
+	if isDue {
+		defer s.lockReload()()
+		s.updateSharedCopy(s.current)
+	}
 }
 
 // write replaces the copy, and removes those in other places. If text is nil, it removes all.

@@ -2,6 +2,7 @@ package shared
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -362,5 +363,26 @@ func TestDryRunNamesTheEffectOnMessages(t *testing.T) {
 		hub.ReloadWithFailure(`the topic "used" has the durable subscription`)
 		hub.AwaitAbsence("topic", "unused")
 		expectQueue(hub, "ring", Attributes{"maxCount": 100, "msgDepth": 5})
+	})
+}
+
+// CFG B41
+func TestCopyIsWrittenAgainAfterAFailure(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		hub, shop := startShop(t, news)
+		old, obstacle := readCopy(shop), copyOf(shop)+".new" // the temporary file of the next write
+		if err := os.MkdirAll(obstacle+"/content", 0o700); err != nil {
+			t.Fatal(err)
+		}
+		hub.PublishShared(2, news, sales)
+		awaitProblem(shop, problem.SharedConfiguration, "lacks serial 2")
+		if err := os.RemoveAll(obstacle); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		expectNoProblem(shop, problem.SharedConfiguration)
+		if readCopy(shop) == old {
+			t.Error("the copy still has serial 1")
+		}
 	})
 }
