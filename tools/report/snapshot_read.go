@@ -50,8 +50,8 @@ func (a *routerAnswer) read(schemas *schemaCache, only string) {
 	a.connections = query("connection", slices.Concat(peerAttributes, trafficAttributes)...)
 	asked := time.Now()
 	a.self = query("router")
-	a.clock = compare.ClockOf(a.router, a.self.first().number(compare.ClockAttribute), asked, time.Now())
 	if a.err == nil {
+		a.clock = compare.ClockOf(a.router, a.self.first().number(compare.ClockAttribute), asked, time.Now())
 		a.lacks, a.err = schemas.missingTypes(a.routerView, a.self)
 	}
 	a.problemRows = query("problem")
