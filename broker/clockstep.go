@@ -40,8 +40,10 @@ func (k *core) readClock() {
 	}
 }
 
-// steadyTime returns a time in nanoseconds that no step of the clock changes. It is never 0.
-func (k *core) steadyTime() int64 { return k.startTime.UnixNano() + int64(time.Since(k.startTime)) }
+// steadyTime converts a result of time.Now to nanoseconds that no step of the clock changes. It is never 0.
+func (k *core) steadyTime(now time.Time) int64 {
+	return k.startTime.UnixNano() + int64(now.Sub(k.startTime))
+}
 
 // Now returns the broker's time in Unix milliseconds, which in a cluster is the median of the members' clocks.
 func (b *Broker) Now() int64 {

@@ -349,7 +349,8 @@ type SubscriptionInfo struct {
 func (b *Broker) Topics() []TopicInfo { return b.List(KindTopic, "").Topics() }
 
 // Topics returns the definition and statistics of each topic in the list.
-func (l List) Topics() (list []TopicInfo) {
+func (l List) Topics() []TopicInfo {
+	list := make([]TopicInfo, 0, len(l.nodes))
 	l.each(func(k *core, n *node) {
 		if n.topic == nil {
 			return
@@ -371,7 +372,8 @@ func (l List) Topics() (list []TopicInfo) {
 }
 
 // Subscriptions returns the definition and statistics of each subscription in the list.
-func (l List) Subscriptions() (list []SubscriptionInfo) {
+func (l List) Subscriptions() []SubscriptionInfo {
+	list := make([]SubscriptionInfo, 0, len(l.nodes))
 	l.each(func(k *core, n *node) {
 		if n.subscription == nil {
 			return

@@ -102,10 +102,10 @@ func (s *subscription) needsValues(k *core) bool {
 }
 
 // hasSpaceForValues reports whether the subscription may take one more retained value. Catching up
-// leaves half of each quota free, so that it pauses no publisher.
+// leaves half of each limit and quota free, so that it pauses no publisher.
 func (s *subscription) hasSpaceForValues(k *core) bool {
 	n := s.n
-	return n.q.IsEmpty() || (n.q.HasSpace() && n.hasSpareMemory(k, 0) && n.hasSpareDisk(k, 0) && !(k.diskFull && n.q.Definition.Durable))
+	return n.q.IsEmpty() || (n.q.HasSpareSpace() && n.hasSpareMemory(k, 0) && n.hasSpareDisk(k, 0) && !(k.diskFull && n.q.Definition.Durable))
 }
 
 // catchUp copies the next chunk of retained values to the subscription, if it needs them.
@@ -165,11 +165,16 @@ func (c *valueChunk) readTopics(k *core) (isComplete bool) {
 		if c.isFull(k) {
 			return false
 		}
-		if t.node != nil && slices.Contains(t.audiences(k, t.node), s.audience) && !c.readValues(k, t.topic) {
+		if t.node != nil && t.reaches(k, s) && !c.readValues(k, t.topic) {
 			return false
 		}
 	}
 	return true
+}
+
+// reaches reports whether s is a subscription to the topic, or to a wildcard that matches it.
+func (t *topic) reaches(k *core, s *subscription) bool {
+	return slices.Contains(t.audiences(k, t.node), s.audience)
 }
 
 // readValues copies the values of one topic from c.at, and reports whether it has reached their end.

@@ -438,10 +438,11 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 		who.instance = s.Instance
 		isChecked := a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find // Qpid Dispatch would pass on Since unchecked; see grantFor
 		if isChecked && s.Since != 0 {
-			who.since = k.steadyTime() - int64(s.AgeAt(time.Now()))
+			now := time.Now()
+			who.since = k.steadyTime(now) - int64(s.AgeAt(now))
 		}
 	} else if n := k.topics.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {
-		who.since = k.steadyTime()
+		who.since = k.steadyTime(time.Now())
 	}
 	return who
 }

@@ -106,6 +106,11 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	}
 	rows := own(a.candidateRows(k, req.viewer(), key, req.text(key)))
 	row, ok := findRow(rows, key, req.text(key))
+	if _, isForValues := repliesWithoutValues[op]; !ok && isForValues { // the name may be that of a topic with retained values
+		topics := a.kindOf(longTopic)
+		rows = a.tenantRows(topics, tenantRules[topics.Name], &req.requester.Permissions, a.candidateRows(topics, req.viewer(), key, req.text(key)))
+		row, ok = findRow(rows, key, req.text(key))
+	}
 	switch {
 	case !ok: // another tenant's entity looks like one that does not exist
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))

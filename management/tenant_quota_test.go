@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/broker/queue"
 	"qdrouter/internal/access"
 )
 
@@ -52,6 +53,18 @@ func TestTenantsTextsAreLimited(t *testing.T) {
 		req.requester = tenant
 		if resp := b.Handle(req); resp.Status != statusBadRequest || !strings.Contains(resp.Description, "limit is 4096") {
 			t.Errorf("%.100v: %d %.200s", req.Properties, resp.Status, resp.Description)
+		}
+	}
+}
+
+func TestTenantReachesOnlyItsOwnRetainedValues(t *testing.T) {
+	topic := queue.Topic{Enabled: true, Retain: true}
+	b := withBroker(t, queue.Definition{Name: "acme/prices", Topic: topic, LastValueKey: "k"}, queue.Definition{Name: "other/prices", Topic: topic, LastValueKey: "k"})
+	for _, operation := range []string{"BROWSE", "PURGE"} {
+		for name, want := range map[string]int{"acme/prices": statusOK, "other/prices": statusNotFound} {
+			if resp := b.Handle(Request{Properties: props("operation="+operation, "type=queue", "name="+name), requester: acme}); int(resp.Status) != want {
+				t.Errorf("%s of %s: %d %s", operation, name, resp.Status, resp.Description)
+			}
 		}
 	}
 }

@@ -5,8 +5,8 @@ package queue
 type Topic struct {
 	Enabled       bool
 	Drop          bool  `json:",omitempty"`          // a full subscription loses messages instead of blocking publishers
-	ExpirySeconds int64 `json:",omitempty"`          // how long a durable subscription may be without a consumer; 0 = no limit
 	Retain        bool  `json:",omitzero" since:"6"` // new subscriptions start with the newest message of each value of LastValueKey
+	ExpirySeconds int64 `json:",omitempty"`          // how long a durable subscription may be without a consumer; 0 = no limit
 }
 
 // Subscription is the part of a definition that makes the queue a subscription to a topic.
@@ -19,11 +19,11 @@ type Subscription struct {
 	Shared  bool   `json:",omitempty"` // it may have several consumers
 	NoLocal bool   `json:",omitempty"` // it gets no messages that Client has published
 
+	Retained bool `json:",omitzero" since:"6"` // it has no consumers, and holds its topic's retained values
+
 	Declared bool   `json:",omitzero" since:"4"` // an operator has created it, and clients use it as a queue
 	Wildcard bool   `json:",omitzero" since:"4"` // it gets the messages of all topics that match Topic
 	Within   uint16 `json:",omitzero" since:"4"` // the matching topics must also start with the first Within bytes of Topic
-
-	Retained bool `json:",omitzero" since:"6"` // it has no consumers, and holds its topic's retained values
 
 	Selector string `json:",omitempty"`
 }

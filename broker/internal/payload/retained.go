@@ -2,6 +2,7 @@ package payload
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -41,25 +42,55 @@ func Deletes(payload []byte) bool {
 	return value == true
 }
 
-var retainedEntry = amqp.AppendValue(amqp.AppendValue(nil, retainedProperty), true)
+var (
+	retainedEntry = amqp.AppendValue(amqp.AppendValue(nil, retainedProperty), true)
+	deleteEntry   = amqp.AppendValue(amqp.AppendValue(nil, deleteProperty), true)
+)
 
 // AsRetained returns a copy of a payload with retainedProperty. The payload must have application
 // properties, as every retained value has.
-func AsRetained(payload []byte) []byte {
+func AsRetained(payload []byte) []byte { return withMark(payload, retainedEntry) }
+
+// AsLive returns a payload without retainedProperty, which only a subscription's own topic may set.
+func AsLive(payload []byte) []byte {
+	if applicationProperty(payload, retainedProperty) == nil {
+		return payload
+	}
+	return withMark(payload, nil)
+}
+
+func withMark(payload, entry []byte) []byte {
 	s, _ := amqp.WalkMessage(payload, amqp.DepthApplicationProperties, true)
 	section := s.ApplicationProperties
-	b := make([]byte, 0, len(payload)+len(retainedEntry)+map32Head)
-	b = append(append(b, payload[:section.Start]...), 0, 0x53, amqp.CodeApplicationProperties, 0xd1)
-	sizeAt, count := len(b), uint32(2)
+	b := append(make([]byte, 0, len(payload)+len(entry)+map32Head), payload[:section.Start]...)
+	return append(appendProperties(b, section.Value(payload), entry, retainedProperty), payload[section.End:]...)
+}
+
+// AsDeletion returns the payload of a message that deletes a value. It has the value's message annotations
+// and application properties, and no id, time to live or content.
+func AsDeletion(value []byte) []byte {
+	s, _ := amqp.WalkMessage(value, amqp.DepthApplicationProperties, true)
+	b := slices.Clone(value[s.MessageAnnotations.Start:s.MessageAnnotations.End])
+	b = appendProperties(b, s.ApplicationProperties.Value(value), deleteEntry, retainedProperty, deleteProperty)
+	return amqp.AppendValue(append(b, 0, 0x53, amqp.CodeValue), nil)
+}
+
+// appendProperties appends a section with some application properties less the omitted ones, and with
+// an encoded entry unless that is nil.
+func appendProperties(b []byte, properties amqp.Raw, entry []byte, omitted ...string) []byte {
+	b = append(b, 0, 0x53, amqp.CodeApplicationProperties, 0xd1)
+	sizeAt, count := len(b), uint32(0)
 	b = append(b, make([]byte, map32Head-1)...)
-	it, _ := amqp.IterMap(section.Value(payload))
+	it, _ := amqp.IterMap(properties)
 	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-		if name, _ := key.Text(); string(name) != retainedProperty {
+		if name, _ := key.Text(); !slices.Contains(omitted, string(name)) {
 			b, count = append(append(b, key...), value...), count+2
 		}
 	}
-	b = append(b, retainedEntry...)
+	if entry != nil {
+		b, count = append(b, entry...), count+2
+	}
 	binary.BigEndian.PutUint32(b[sizeAt:], uint32(len(b)-sizeAt-4))
 	binary.BigEndian.PutUint32(b[sizeAt+4:], count)
-	return append(b, payload[section.End:]...)
+	return b
 }

@@ -191,6 +191,19 @@ func TestRetainedValues(t *testing.T) {
 		quote(r, "prices", "b1")
 		expectValues(in, "b1")
 	})
+	Simulated(t, "a publisher cannot mark a message as one of them", func(t *Simulation) {
+		r := deploy(t, "topic", nil)
+		in, m := r.Connect(t).Receiver("prices", WithSelector("qd_retained IS NULL")), quotes("a1")[0]
+		m.ApplicationProperties = append(m.ApplicationProperties, amqp.MapEntry{Key: "qd_retained", Value: true})
+		r.Connect(t).Sender(Named, "prices").Put(m)
+		expectValues(in, "a1")
+	})
+	Simulated(t, "their copies leave space for deletions", func(t *Simulation) {
+		r := deploy(t, "topic", Attributes{"maxCount": 10})
+		quote(r, "prices", alphabet(10, "1")...)
+		r.Agent(t).MustCreate("subscription", "prices::till", nil)
+		quote(r, "prices", "x-", "y-", "A2")
+	})
 	Simulated(t, "they expire", func(t *Simulation) {
 		r := deploy(t, "topic", Attributes{"defaultTtl": 60_000, "expiryAddress": "expired", "subscriptionExpirySeconds": 1})
 		quote(r, "prices", "a1")
@@ -315,4 +328,60 @@ func TestSiteGetsTheValuesAgain(t *testing.T) {
 			expectValues(shop.Host().Connect(t).Receiver("shop.prices"), alphabet(30, "1*")...)
 		})
 	}
+}
+
+// The shop has a1, b1 and c1, and is away while the centre's values change.
+func TestSiteEndsWithTheValuesOfTheCentre(t *testing.T) {
+	t.Parallel()
+	shortLived := func(centre *Router, bodies ...string) {
+		messages := quotes(bodies...)
+		for _, m := range messages {
+			m.Header.TTL = amqp.Some[uint32](60_000)
+		}
+		centre.Connect(centre.T).Sender(Named, "prices").Put(messages...)
+	}
+	for name, change := range map[string]func(centre *Router){
+		"a value and a deletion expire": func(centre *Router) { shortLived(centre, "a2", "b-") },
+		"they expire after a crash": func(centre *Router) {
+			shortLived(centre, "a2", "b-")
+			centre.Process.Kill()
+			Start(centre)
+		},
+		"values are purged": func(centre *Router) {
+			quote(centre, "prices", "a2")
+			centre.Agent(centre.T).Must("PURGE", "queue", "prices", Attributes{"selector": "symbol <> 'c'"})
+		},
+		"all values are purged": func(centre *Router) {
+			centre.Agent(centre.T).Must("PURGE", "queue", "prices", nil)
+			quote(centre, "prices", "c1")
+		},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			centre := Interior(t, "centre", StoreSection(t), retaining("topic", "prices"), Forwarding("subscription", "prices::shop", "shop.prices"))
+			shop := Edge(t, "shop", StoreSection(t), retaining("topic", "shop.prices")).Join(centre)
+			Start(centre, shop)
+			quote(centre, "prices", "a1", "b1", "c1")
+			shop.Agent(t).Await("topic", "shop.prices", Attributes{"retainedCount": 3})
+			shop.Process.Terminate(t)
+			change(centre)
+			time.Sleep(2 * time.Minute)
+			Start(shop)
+			time.Sleep(time.Minute)
+			expectValues(shop.Connect(t).Receiver("shop.prices"), "c1*")
+		})
+	}
+}
+
+func TestSiteThatStartsToRetainGetsTheValues(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		centre := Interior(t, "centre", StoreSection(t), retaining("topic", "prices"), Forwarding("subscription", "prices::shop", "shop.prices"))
+		shop := Edge(t, "shop", StoreSection(t), TopicSection("shop.prices")).Join(centre)
+		Start(centre, shop)
+		quote(centre, "prices", "a1", "b1")
+		shop.Agent(t).Await("topic", "shop.prices", Attributes{"msgTotalPublished": 2})
+		shop.ReplaceSection(TopicSection("shop.prices"), retaining("topic", "shop.prices"))
+		shop.Reload()
+		shop.Agent(t).Await("topic", "shop.prices", Attributes{"retainedCount": 2})
+	})
 }

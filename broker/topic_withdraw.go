@@ -1,0 +1,64 @@
+package broker
+
+import (
+	"errors"
+
+	"qdrouter/broker/internal/payload"
+	"qdrouter/broker/queue"
+)
+
+// The target of a forwarding subscription keeps its own copy of a topic's retained values. If a value
+// ends without a successor that reaches the target, the subscription therefore gets a deletion of its
+// key (QUEUE 7.15).
+
+// forwardsValues reports whether s is a subscription that forwards the values of a topic with retain. s
+// may be nil.
+func (s *subscription) forwardsValues() bool {
+	return s != nil && s.n.q.Definition.Forward.To != "" && s.n.role == queue.Live && s.topic.node != nil && s.topic.node.q.Definition.Topic.Retain
+}
+
+// expireValue removes an expired message from a subscription that forwards values. The target may have
+// an older value of its key, which would otherwise stay for ever. m has its payload.
+func (s *subscription) expireValue(k *core, seq queue.Seq, m *queue.Message) {
+	n := s.n
+	isNewest := !n.q.Leaving(seq) && payload.HasValue(m.Payload, n.q.Definition.LastValueKey)
+	n.discardWithoutAddress(k, seq, m, causeExpired)
+	if isNewest {
+		s.placeDeletion(k, k.batchFor(n, true), m)
+	}
+}
+
+// purgeValue removes the retained value m, and deletes its key at the targets of the subscriptions
+// that forward it.
+func purgeValue(k *core, values *node, seq queue.Seq, m *queue.Message) (bool, error) {
+	if !values.holdsRetained() { // only its name is like that of a topic's values
+		values.removeMessage(k, seq, m.Durable, queue.Purged)
+		return true, nil
+	}
+	t := values.subscription.topic
+	if t.retained.publishing > 0 {
+		return false, errors.New("the topic is in the middle of a large publish: try again")
+	}
+	var forwarding []*node
+	for n := range k.forwarders {
+		if s := n.subscription; s.forwardsValues() && t.node != nil && t.reaches(k, s) && s.selectsValue(k, m) {
+			forwarding = append(forwarding, n)
+		}
+	}
+	k.work += len(k.forwarders)
+	b := k.batchForAll(append(forwarding, values), true)
+	for _, n := range forwarding {
+		n.subscription.placeDeletion(k, b, new((&publication{topic: t.node, m: *m}).copyFor(k, n)))
+	}
+	values.removeMessage(k, seq, m.Durable, queue.Purged)
+	return true, nil
+}
+
+// placeDeletion enqueues a deletion of the key of value, whatever the subscription's limits are. It
+// does not expire.
+func (s *subscription) placeDeletion(k *core, b *batch, value *queue.Message) {
+	m, encoded := b.newMessage(), payload.AsDeletion(value.Payload)
+	*m = queue.Message{Payload: encoded, Size: uint32(len(encoded)), Priority: value.Priority, Durable: true, Arrived: k.now}
+	b.ops = s.n.q.Place(b.ops, s.n.q.Next(), m)
+	s.n.schedule(k)
+}
