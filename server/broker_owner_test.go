@@ -16,6 +16,7 @@ func TestDataDirOfAnotherRouter(t *testing.T) {
 		before, after string // the ids of the two routers; "" = not configured
 		had, has      string // their sections
 		created       string // a queue that a request has created
+		restarts      bool   // the first router runs once more, without its sections
 		noOwner       bool   // as after a restore, or with release 0.5.0
 		refused       string // the queue that the refusal names
 	}{
@@ -23,6 +24,8 @@ func TestDataDirOfAnotherRouter(t *testing.T) {
 		{name: "a copy without an id", before: "shop1", had: queue("lisbon"), refused: "lisbon"},
 		{name: "a queue named after the owner", before: "shop1", after: "shop2", created: "shop1.sales", refused: "shop1.sales"},
 		{name: "a renamed router with the same sections", before: "shop1", after: "shop2", had: queue("shop1.sales"), has: queue("shop1.sales"), created: "work"},
+		{name: "a queue that only starts like the owner's id", before: "prod", after: "prod2", created: "products"},
+		{name: "a queue that had left the owner's file", before: "pod1", after: "pod2", had: queue("old"), restarts: true},
 		{name: "the same router without a section", before: "shop1", after: "shop1", had: queue("shop1.sales")},
 		{name: "an id that changes at each start", had: queue("lisbon")},
 		{name: "a store that names no owner", before: "shop1", after: "shop2", had: queue("shop1.sales"), noOwner: true},
@@ -47,6 +50,9 @@ func TestDataDirOfAnotherRouter(t *testing.T) {
 				r.enqueue(q.Definition.Name, 2)
 			}
 			r.shutDown()
+			if c.restarts {
+				start(t, conf(c.before, "")).shutDown()
+			}
 
 			if c.refused != "" {
 				for range 2 { // a refusal changes nothing

@@ -3,6 +3,7 @@ package queuelink
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"time"
 )
 
 // A machine that returns to a snapshot with memory uses the numbers of a link a second time, for
@@ -17,12 +18,12 @@ type Stamp struct {
 }
 
 // NewNonce returns a random number other than 0. A sender may use it for all the messages that it
-// has received before the call. It comes from the kernel, because a snapshot also restores the
-// state of a generator in the process.
+// has received before the call. A snapshot can restore the state of every generator, so the
+// clock's nanoseconds are mixed in.
 func NewNonce() uint32 {
 	var b [4]byte
 	rand.Read(b[:])
-	return max(1, binary.BigEndian.Uint32(b[:]))
+	return max(1, binary.BigEndian.Uint32(b[:])^uint32(time.Now().UnixNano()))
 }
 
 // nonceSize is the size of an encoded stamp without an arrival time.
