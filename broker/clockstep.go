@@ -12,16 +12,17 @@ import (
 )
 
 // Messages have their expiry and due times by the wall clock, because those must last through a
-// restart. When that clock is stepped, the broker moves the times with it (QUEUE 13.11).
+// restart. When that clock is stepped, the broker moves the times that it has computed (QUEUE 13.11).
 
 // clockStepsName is the record that has a storedStep for each step and each durable queue whose
-// times have moved.
+// messages expire. A cluster also has one with the sum of all steps.
 const clockStepsName = queuelink.InternalPrefix + "clock-steps"
 
 // A storedStep lets a restarted broker or a new leader move the expiry times of a queue again.
 type storedStep struct {
 	Queue []byte // see ownerKey
 	queue.ClockStep
+	Sum int64 `json:",omitempty"` // core.stepSum, in the entry without a queue
 }
 
 // readClock updates k.now and k.elapsed, and follows a step of the clock.
@@ -44,16 +45,18 @@ func (k *core) readClock() {
 func (k *core) steadyTime() int64 { return k.startTime.UnixNano() + int64(time.Since(k.startTime)) }
 
 // Now returns the broker's time in Unix milliseconds, which in a cluster is the median of the members' clocks.
-func (b *Broker) Now() int64 {
+// stepped is the sum of all steps of a cluster's time: a time noted earlier is to be moved by the growth of that sum.
+func (b *Broker) Now() (now, stepped int64) {
 	k := b.lock()
 	defer k.unlock()
-	return k.now
+	return k.now, k.stepSum
 }
 
-// followClockStep moves the times of all messages, except those of replicas, which follow the clock of
+// followClockStep moves the times of messages, except those of replicas, which follow the clock of
 // another site.
 func (k *core) followClockStep(step queue.ClockStep) {
 	k.opts.Logf("broker %s: the clock has been set by %v; times to live and delays keep their length", k.opts.Name, time.Duration(step.By)*time.Millisecond)
+	k.addToStepSum(step.By)
 	for _, n := range k.nodes {
 		if n.role == queue.Live && !n.storeFailed(k) {
 			n.followClockStep(k, step)
@@ -76,7 +79,7 @@ func (k *core) followClockStep(step queue.ClockStep) {
 }
 
 func (n *node) followClockStep(k *core, step queue.ClockStep) {
-	step.Until = n.q.Next()
+	step = n.q.PlanStep(step)
 	if n.q.NextWake() != 0 {
 		k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.MoveDelays(ops, step) })
 	}
@@ -93,9 +96,25 @@ func (n *node) followClockStep(k *core, step queue.ClockStep) {
 }
 
 func (k *core) storeClockStep(n *node, step queue.ClockStep) {
-	if k.store != nil && n.q.Definition.Durable && k.nodes[clockStepsName] == nil {
-		k.appendToRecord(clockStepsName, appendJSON(nil, storedStep{ownerKey(n.q), step}))
+	if n.q.Definition.Durable && k.storesClockSteps() {
+		k.appendToRecord(clockStepsName, appendJSON(nil, storedStep{Queue: ownerKey(n.q), ClockStep: step}))
 	}
+}
+
+// addToStepSum replaces a cluster's entry with the sum of its steps.
+func (k *core) addToStepSum(by int64) {
+	if k.cluster == nil || !k.storesClockSteps() {
+		return
+	}
+	if k.stepSumEntry != 0 {
+		k.records[clockStepsName].removeMessage(k, k.stepSumEntry, true, queue.Taken)
+	}
+	k.stepSum += by
+	k.stepSumEntry = k.appendToRecord(clockStepsName, appendJSON(nil, storedStep{Sum: k.stepSum}))
+}
+
+func (k *core) storesClockSteps() bool {
+	return k.store != nil && k.storeErr == nil && k.nodes[clockStepsName] == nil
 }
 
 // recoverClockSteps moves the expiry times of the queues that have just been loaded, by the steps that
@@ -107,7 +126,9 @@ func (k *core) recoverClockSteps() error {
 		var s storedStep
 		_ = json.Unmarshal(entries[seq], &s) // a damaged entry names no queue
 		n := k.nodeWithKey(s.Queue)
-		if n == nil || !n.q.FollowStep(s.ClockStep) {
+		if s.Sum != 0 {
+			k.stepSum, k.stepSumEntry = s.Sum, seq
+		} else if n == nil || !n.q.FollowStep(s.ClockStep) {
 			k.records[clockStepsName].removeMessage(k, seq, true, queue.Taken)
 		} else if n.q.Next() < s.Until { // a crash has freed numbers that the entry covers
 			k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.Advance(ops, s.Until-1) })

@@ -1,79 +1,126 @@
 package queue
 
 import (
+	"cmp"
 	"math/bits"
 	"slices"
 )
 
-// A ClockStep is a step of the wall clock, as it concerns one queue. The times at which messages
-// expire or are due move with the clock, so that their durations stay the same (QUEUE 13.11).
-type ClockStep struct {
-	By    int64 // milliseconds; negative for a step back
-	Until Seq   // the first message that arrived after the step
-	// Latest is the latest time that the clock can have shown just before the step, in Unix milliseconds. A
-	// message that arrived later has its times from a clock that was ahead of this one, and keeps them.
-	Latest int64
+// Origins says by whose clock a message has its times, which decides whether a step of the broker's
+// clock moves them (QUEUE 13.11). It is not stored: the zero value means that the broker does not know.
+type Origins uint8
+
+const (
+	OwnExpiry     Origins = 1 << iota // the expiry time is by this broker's clock
+	ForeignExpiry                     // the expiry time is by another clock
+	OwnDue                            // the due time is by this broker's clock
+
+	originBits = 3
+)
+
+// SetExpiry sets the expiry time. own says whether that time is by this broker's clock.
+func (m *Message) SetExpiry(at int64, own bool) {
+	m.Expires, m.Origins = at, m.Origins&OwnDue|ForeignExpiry
+	if own {
+		m.Origins ^= ForeignExpiry | OwnExpiry
+	}
 }
 
-// Move returns a time after the step. 0 stays 0, which means none.
-func (s ClockStep) Move(at int64) int64 {
+// A ClockStep is a step of the wall clock, as it concerns one queue.
+type ClockStep struct {
+	By     int64    // milliseconds; negative for a step back
+	Latest int64    // the latest time that the clock can have shown just before the step, in Unix milliseconds
+	Until  Seq      // the first message that arrived after the step
+	Kept   [][2]Seq `json:",omitempty"` // the first and last of each run of messages that keep their expiry times, in order
+}
+
+// move returns a time after the step. 0 stays 0, which means none.
+func (s ClockStep) move(at int64) int64 {
 	if at == 0 {
 		return 0
 	}
 	return max(1, at+s.By)
 }
 
+// movesExpiry reports whether the step moves an expiry time. One of unknown origin only moves forward, so that its message
+// cannot expire early. It stays if the message arrived in the future of the clock, which shows that it is not by this clock.
+func (s ClockStep) movesExpiry(o Origins, arrived int64) bool {
+	return o&OwnExpiry != 0 || (o&ForeignExpiry == 0 && s.By > 0 && arrived <= s.Latest)
+}
+
+// keeps reports whether a message is in s.Kept.
+func (s ClockStep) keeps(seq Seq) bool {
+	i, _ := slices.BinarySearchFunc(s.Kept, seq, func(run [2]Seq, seq Seq) int { return cmp.Compare(run[1], seq) })
+	return i < len(s.Kept) && s.Kept[i][0] <= seq
+}
+
 // MoveTimes moves the times of a message that is in no queue yet.
 func (s ClockStep) MoveTimes(m *Message) {
-	m.Expires, m.Arrived = s.Move(m.Expires), s.Move(m.Arrived)
-	if d, rest := SplitDelay(m.Annotations); d.Due != 0 {
-		m.Annotations = Delay{s.Move(d.Due), d.Group}.Annotate(rest)
+	if s.movesExpiry(m.Origins, m.Arrived) {
+		m.Expires = s.move(m.Expires)
+	}
+	m.Arrived = s.move(m.Arrived)
+	if d, rest := SplitDelay(m.Annotations); d.Due != 0 && m.Origins&OwnDue != 0 {
+		m.Annotations = Delay{s.move(d.Due), d.Group}.Annotate(rest)
 	}
 }
 
-// concerns reports whether a step moves the times of a message. The arrival time identifies a message and
-// never moves, so it is first translated by the earlier steps.
-func (q *Queue) concerns(step ClockStep, e *entry, s Seq) bool {
+// movedArrival returns a message's arrival time, translated by the steps since. The stored time identifies the
+// message, and never moves.
+func (q *Queue) movedArrival(e *entry, s Seq) int64 {
 	at := e.arrived()
-	for _, earlier := range q.clockSteps {
-		if s < earlier.Until && at <= earlier.Latest {
-			at += earlier.By
+	for _, step := range q.clockSteps {
+		if s < step.Until && at <= step.Latest {
+			at += step.By
 		}
 	}
-	return s < step.Until && at <= step.Latest
+	return at
 }
 
-// FollowStep moves the expiry times of the queue's messages, and reports whether the step concerns a
-// message that expires or is delayed. No operation stores that, so the caller must then repeat the call
-// whenever it loads the queue.
-func (q *Queue) FollowStep(step ClockStep) (matters bool) {
-	oldest := step.Until
-	q.index.root.retime(func(b *block, e *entry, s Seq) {
-		if e.expires == 0 && e.state&delayed == 0 {
-			return
-		}
-		if oldest = min(oldest, s); q.concerns(step, e, s) {
-			e.expires, matters = step.Move(e.expires), true
+// PlanStep returns a step that has just happened with its Until and Kept for this queue.
+func (q *Queue) PlanStep(step ClockStep) ClockStep {
+	step.Until, step.Kept = q.Next(), nil
+	inRun := false
+	q.index.root.retime(func(_ *block, e *entry, s Seq) {
+		switch {
+		case e.expires == 0:
+		case step.movesExpiry(e.origins(), q.movedArrival(e, s)):
+			inRun = false
+		case inRun:
+			step.Kept[len(step.Kept)-1][1] = s
+		default:
+			step.Kept, inRun = append(step.Kept, [2]Seq{s, s}), true
 		}
 	})
-	q.clockSteps = slices.DeleteFunc(q.clockSteps, func(earlier ClockStep) bool { return earlier.Until <= oldest })
-	if matters {
-		q.clockSteps = append(q.clockSteps, step)
-	}
-	return matters
+	return step
 }
 
-// MoveDelays moves the due times of the delayed messages, and appends the operations that store them.
-// A message that a consumer has returned has got its delay from this clock, whenever it arrived.
-// It must precede FollowStep.
+// FollowStep moves the expiry times by a result of PlanStep, and reports whether a message from before the step has
+// one. No operation stores the move, so the caller must then repeat the call whenever it loads the queue.
+func (q *Queue) FollowStep(step ClockStep) (matters bool) {
+	oldest := step.Until
+	q.index.root.retime(func(_ *block, e *entry, s Seq) {
+		if e.expires == 0 || s >= step.Until {
+			return
+		}
+		if oldest = min(oldest, s); !step.keeps(s) {
+			e.expires = step.move(e.expires)
+		}
+	})
+	step.Kept = nil // movedArrival does not need it
+	q.clockSteps = slices.DeleteFunc(append(q.clockSteps, step), func(s ClockStep) bool { return s.Until <= oldest })
+	return oldest < step.Until
+}
+
+// MoveDelays moves the due times that are by this broker's clock, and appends the operations that store them.
 func (q *Queue) MoveDelays(ops []Op, step ClockStep) []Op {
 	if q.stats.Scheduled == 0 {
 		return ops
 	}
 	q.index.root.retime(func(b *block, e *entry, s Seq) {
-		if e.state&(delayed|dequeuing) == delayed && (e.state&returned != 0 || q.concerns(step, e, s)) {
+		if e.state&(delayed|dequeuing) == delayed && e.origins()&OwnDue != 0 {
 			due := &b.due[b.dueIndex(s)]
-			*due = step.Move(*due)
+			*due = step.move(*due)
 			m, _ := q.Get(s)
 			ops = append(ops, Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: m.DeliveryCount, Suspect: m.Suspect, Annotations: m.Annotations})
 		}

@@ -28,7 +28,7 @@ type entry struct {
 	size          uint32
 	deliveryCount uint32 // the delivery-count
 	arrivedLow    uint32
-	arrivedHigh   uint16
+	arrivedHigh   uint16 // its top bits are Message.Origins
 	state         entryState
 }
 
@@ -64,7 +64,18 @@ func (e *entry) setSuspect(n uint8) {
 }
 
 // arrived returns the arrival time in Unix milliseconds.
-func (e *entry) arrived() int64 { return int64(e.arrivedHigh)<<32 | int64(e.arrivedLow) }
+func (e *entry) arrived() int64 { return int64(e.arrivedHigh&arrivedMask)<<32 | int64(e.arrivedLow) }
+
+// The arrival time has 45 bits, which last until the year 3084.
+const (
+	originsShift = 16 - originBits
+	arrivedMask  = 1<<originsShift - 1
+)
+
+func (e *entry) origins() Origins { return Origins(e.arrivedHigh >> originsShift) }
+
+// noteOwnDue records that the broker has computed the message's next due time.
+func (e *entry) noteOwnDue() { e.arrivedHigh |= uint16(OwnDue) << originsShift }
 
 const (
 	slots      = 64

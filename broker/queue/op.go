@@ -69,12 +69,13 @@ type Message struct {
 	// Suspect counts, up to MaxSuspect, how often the message may have been delivered on a link
 	// that was then lost. These do not count as failed deliveries.
 	Suspect     uint8
-	Lacks       Fields // what the payload is known not to have; not stored
-	Format      uint32 // message-format of its transfer
-	Expires     int64  // the expiry time in Unix milliseconds; 0 = never
-	Arrived     int64  // the arrival time in Unix milliseconds
-	Duplicate   uint64 // hash of the id for duplicate detection; 0 = none
-	Annotations []byte // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
+	Lacks       Fields  // what the payload is known not to have; not stored
+	Origins     Origins // by whose clock it has its times; not stored
+	Format      uint32  // message-format of its transfer
+	Expires     int64   // the expiry time in Unix milliseconds; 0 = never
+	Arrived     int64   // the arrival time in Unix milliseconds
+	Duplicate   uint64  // hash of the id for duplicate detection; 0 = none
+	Annotations []byte  // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
 
 	// Shared, unless 0, marks the copies of one published message, which have the same Payload.
 	// They are enqueued by one batch, and a store may keep their payload once. The value is unique

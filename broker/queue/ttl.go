@@ -18,10 +18,11 @@ func (d *Definition) LimitTTL(m *Message) {
 		return
 	}
 	start := max(m.Arrived, m.Due())
+	own := start == m.Arrived || m.Origins&OwnDue != 0
 	if m.Expires == 0 && d.DefaultTTL > 0 {
-		m.Expires = start + d.DefaultTTL
+		m.SetExpiry(start+d.DefaultTTL, own)
 	}
 	if d.MaxTTL > 0 && (m.Expires == 0 || m.Expires > start+d.MaxTTL) {
-		m.Expires = start + d.MaxTTL
+		m.SetExpiry(start+d.MaxTTL, own)
 	}
 }

@@ -104,10 +104,9 @@ func StateTTL(m *queue.Message, now int64) {
 	m.Size = uint32(len(m.Payload))
 }
 
-// FollowTTL makes a forwarded message that has just arrived expire by its ttl alone. If its
-// absolute-expiry-time is more than tolerance milliseconds earlier, that is corrected too, because clients
-// such as Qpid JMS discard a message that looks expired.
-func FollowTTL(m *queue.Message, tolerance int64) {
+// FollowTTL makes a forwarded message that has just arrived expire by its ttl, if its absolute-expiry-time is so much
+// earlier that the clocks must differ. A smaller difference may be the time that the message was on its way.
+func FollowTTL(m *queue.Message) {
 	if m.Expires == 0 {
 		return
 	}
@@ -116,10 +115,8 @@ func FollowTTL(m *queue.Message, tolerance int64) {
 	if !hasTTL {
 		return
 	}
-	stated := m.Expires
-	if m.Expires = m.Arrived + ttl; m.Expires-stated > tolerance {
-		b := appendWithField(slices.Clone(m.Payload[:s.Properties.Start]), s.Properties.Value(m.Payload), fieldExpiryTime, amqp.Timestamp(m.Expires))
-		m.Payload = append(b, m.Payload[s.Properties.End:]...)
-		m.Size = uint32(len(m.Payload))
+	if m.Arrived+ttl-m.Expires > queuelink.LongestTransit.Milliseconds() {
+		m.Expires = m.Arrived + ttl
 	}
+	m.SetExpiry(m.Expires, true)
 }

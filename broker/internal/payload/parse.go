@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // Parse overwrites m from an encoded message that arrives at now, in Unix milliseconds. It drops
@@ -33,7 +34,7 @@ func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates boo
 		}
 		m.Durable, m.Priority, m.DeliveryCount = h.Durable, min(h.Priority.Or(4), 9), h.DeliveryCount
 		if h.TTL.Set {
-			m.Expires = now + int64(h.TTL.V)
+			m.SetExpiry(now+int64(h.TTL.V), true)
 		}
 	}
 	if s.Properties.Present() {
@@ -55,6 +56,12 @@ func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates boo
 	}
 	if asked.due > now {
 		m.Annotations = queue.Delay{Due: asked.due}.Annotate(nil)
+		if asked.relative || sharesClock(payload, &s, now) {
+			m.Origins |= queue.OwnDue
+		}
+	}
+	if m.Origins&queue.ForeignExpiry != 0 {
+		m.SetExpiry(m.Expires, sharesClock(payload, &s, now))
 	}
 	d := s.DeliveryAnnotations
 	switch {
@@ -76,6 +83,19 @@ func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates boo
 	return nil
 }
 
+// sharesClock reports whether a message shows that its sender's clock was at about now: by its creation-time, or by its
+// absolute-expiry-time less its ttl. Its absolute times then count as times of the broker's clock (QUEUE 13.11).
+func sharesClock(payload []byte, s *amqp.Sections, now int64) bool {
+	if isNear(expiryTime(listField(payload, s.Properties, fieldCreationTime)), now) {
+		return true
+	}
+	ttl, hasTTL := listField(payload, s.Header, fieldTTL).Int()
+	return hasTTL && isNear(expiryTime(listField(payload, s.Properties, fieldExpiryTime)), now+ttl)
+}
+
+// isNear reports whether two times in Unix milliseconds differ by no more than two right clocks may.
+func isNear(a, b int64) bool { return max(a-b, b-a) <= timing.ClockTolerance.Milliseconds() }
+
 // parseProperties updates m from an encoded properties list: Expires if absolute-expiry-time is
 // earlier, Lacks if there is a group-id, and, with duplicates, Duplicate from message-id.
 func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) error {
@@ -93,7 +113,7 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 			m.Duplicate = DuplicateID(v)
 		case i == fieldExpiryTime:
 			if t := expiryTime(v); t != 0 && (m.Expires == 0 || t < m.Expires) {
-				m.Expires = t
+				m.SetExpiry(t, m.Expires != 0 && isNear(t, m.Expires))
 			}
 		case i == fieldGroupID && !v.IsNull():
 			m.Lacks &^= queue.GroupField
@@ -154,8 +174,9 @@ const maxNumberSize = 9
 
 // senderAnnotations is what the broker reads from the message annotations of a new message.
 type senderAnnotations struct {
-	due    int64 // when the message may be delivered; Unix milliseconds; 0 = no delay
-	origin bool  // the annotations include one for which isOriginAnnotation is true
+	due      int64 // when the message may be delivered; Unix milliseconds; 0 = no delay
+	relative bool  // due counts from the arrival
+	origin   bool  // the annotations include one for which isOriginAnnotation is true
 }
 
 // isOriginAnnotation reports whether an annotation says where a message has been.
@@ -187,7 +208,7 @@ func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err
 	}
 	if a.due == 0 && err == nil && !after.IsNull() { // some JMS clients write a time of 0 for none
 		a.due, err = parseMilliseconds(DeliveryDelay, after)
-		a.due += now
+		a.due, a.relative = a.due+now, true
 	}
 	return a, err
 }
@@ -226,20 +247,20 @@ const (
 	fieldTTL           = 2
 	fieldMessageID     = 0
 	fieldExpiryTime    = 8
+	fieldCreationTime  = 9
 	fieldGroupID       = 10
 	fieldGroupSequence = 11
 	fieldTo            = 2
 )
 
-// expiryTime returns an absolute-expiry-time in Unix milliseconds, or 0 for none. Clients write 0
+// expiryTime returns an absolute-expiry-time or creation-time in Unix milliseconds, or 0 for none. Clients write 0
 // (Proton before 0.21) or a negative time (.NET's unset date) for a message that does not expire.
 func expiryTime(field amqp.Raw) int64 {
-	if field.IsNull() {
+	const codeTimestamp = 0x83 // AMQP 1.0 part 1 §1.6.17
+	if len(field) < 9 || field[0] != codeTimestamp {
 		return 0
 	}
-	v, _ := field.Value()
-	t, _ := v.(amqp.Timestamp)
-	return max(0, int64(t))
+	return max(0, int64(binary.BigEndian.Uint64(field[1:])))
 }
 
 // ValueOf returns the hash of a payload's value for the key of a last-value queue; see

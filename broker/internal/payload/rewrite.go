@@ -17,7 +17,8 @@ func ShownDeliveryCount(m *queue.Message) uint32 {
 // DeliveryParts returns the bytes of a message to deliver, in three consecutive parts, which may be
 // empty or share m.Payload. They are the bytes that arrived, except for a header, annotations or
 // expiry time that have changed since. The ttl is reduced to the time left at now, in Unix
-// milliseconds.
+// milliseconds. An absolute-expiry-time that the message outlives, after a step of the clock or from another
+// site's clock, is corrected, because clients such as Qpid JMS discard a message that looks expired.
 func DeliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	count := ShownDeliveryCount(m)
@@ -30,11 +31,14 @@ func DeliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 		return p
 	}
 	var staleTTL, staleExpiry bool
+	var expiry any // the value that replaces a stale absolute-expiry-time
 	if m.Expires == 0 {
 		staleTTL, staleExpiry = statesExpiry(m.Payload, &s)
 		if unchanged && !staleTTL && !staleExpiry {
 			return p
 		}
+	} else if stated := expiryTime(listField(m.Payload, s.Properties, fieldExpiryTime)); stated != 0 && stated < m.Expires && !isNear(stated, m.Expires) {
+		staleExpiry, expiry = true, amqp.Timestamp(m.Expires)
 	}
 	var h amqp.Header
 	rest := 0
@@ -59,7 +63,7 @@ func DeliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 		p[1] = append([]byte{0, 0x53, amqp.CodeMessageAnnotations}, all...)
 	}
 	if staleExpiry {
-		p[1] = appendWithField(append(p[1], m.Payload[rest:s.Properties.Start]...), s.Properties.Value(m.Payload), fieldExpiryTime, nil)
+		p[1] = appendWithField(append(p[1], m.Payload[rest:s.Properties.Start]...), s.Properties.Value(m.Payload), fieldExpiryTime, expiry)
 		rest = s.Properties.End
 	}
 	p[2] = m.Payload[rest:]

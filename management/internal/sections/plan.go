@@ -18,6 +18,7 @@ type Store struct {
 	Defaults  Defaults // the broker's present ones
 	Record    string   // the last result of [Plan.Record] that the broker has stored; "" = none
 	Now       int64    // the broker's time, in Unix milliseconds; 0 = unknown
+	Stepped   int64    // the sum of all steps of that time, in milliseconds
 }
 
 // A Plan is one start, reload or retry at one broker.
@@ -35,7 +36,11 @@ type Plan struct {
 // NewPlan returns a plan for a file that was read at readAt, in Unix milliseconds of the broker's time.
 func NewPlan(h Host, s Store, readAt int64) *Plan {
 	r := parseRecord(s.Record)
-	if s.Now != 0 && r.ReadAt > s.Now+timing.ClockTolerance.Milliseconds() { // the clocks have been set back since, and every file would count as older
+	if r.ReadAt != 0 {
+		r.ReadAt += s.Stepped - r.Stepped
+	}
+	r.Stepped = s.Stepped
+	if s.Now != 0 && r.ReadAt > s.Now+timing.ClockTolerance.Milliseconds() { // the clocks were set back while no member led, and every file would count as older
 		r.ReadAt = 0
 	}
 	if s.Defaults != nil && !slices.ContainsFunc(r.Defaults, func(d Defaults) bool { return maps.Equal(d, s.Defaults) }) {
