@@ -80,7 +80,7 @@ func (k *core) followClockStep(step queue.ClockStep) {
 
 func (n *node) followClockStep(k *core, step queue.ClockStep) {
 	step = n.q.PlanStep(step)
-	if n.q.NextWake() != 0 {
+	if n.q.HasDelays() {
 		k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.MoveDelays(ops, step) })
 	}
 	if n.q.FollowStep(step) {

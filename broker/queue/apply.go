@@ -43,7 +43,7 @@ func (q *Queue) applyRedeliver(op *Op) {
 	if e.state&acquired == 0 { // an acquired message may have gone to a resuming consumer since, which has set its suspect count
 		e.setSuspect(max(e.suspect(), op.Suspect))
 	}
-	q.annotate(b, i, op.Seq, op.Annotations)
+	q.annotate(b, i, op.Seq, q.movedAnnotations(op))
 }
 
 // applyEnqueue applies an Enqueue: it inserts the message unless this queue proposed it, records

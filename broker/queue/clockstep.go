@@ -2,6 +2,7 @@ package queue
 
 import (
 	"cmp"
+	"maps"
 	"math/bits"
 	"slices"
 )
@@ -60,9 +61,15 @@ func (s ClockStep) MoveTimes(m *Message) {
 		m.Expires = s.move(m.Expires)
 	}
 	m.Arrived = s.move(m.Arrived)
-	if d, rest := SplitDelay(m.Annotations); d.Due != 0 && m.Origins&OwnDue != 0 {
-		m.Annotations = Delay{s.move(d.Due), d.Group}.Annotate(rest)
+	if m.Origins&OwnDue != 0 {
+		m.Annotations = s.moveDelay(m.Annotations)
 	}
+}
+
+// moveDelay returns annotations whose delay, if they have one, has moved.
+func (s ClockStep) moveDelay(annotations []byte) []byte {
+	d, rest := SplitDelay(annotations)
+	return Delay{s.move(d.Due), d.Group}.Annotate(rest)
 }
 
 // movedArrival returns a message's arrival time, translated by the steps since. The stored time identifies the
@@ -112,11 +119,13 @@ func (q *Queue) FollowStep(step ClockStep) (matters bool) {
 	return oldest < step.Until
 }
 
+// HasDelays reports whether a message is delayed, or will be once the proposed operations are applied.
+func (q *Queue) HasDelays() bool {
+	return q.stats.Scheduled > 0 || (q.extras != nil && len(q.extras.proposedDelays) > 0)
+}
+
 // MoveDelays moves the due times that are by this broker's clock, and appends the operations that store them.
 func (q *Queue) MoveDelays(ops []Op, step ClockStep) []Op {
-	if q.stats.Scheduled == 0 {
-		return ops
-	}
 	q.index.root.retime(func(b *block, e *entry, s Seq) {
 		if e.state&(delayed|dequeuing) == delayed && e.origins()&OwnDue != 0 {
 			due := &b.due[b.dueIndex(s)]
@@ -125,7 +134,26 @@ func (q *Queue) MoveDelays(ops []Op, step ClockStep) []Op {
 			ops = append(ops, Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: m.DeliveryCount, Suspect: m.Suspect, Annotations: m.Annotations})
 		}
 	})
+	if x := q.extras; x != nil {
+		for _, s := range slices.Sorted(maps.Keys(x.proposedDelays)) {
+			op := x.proposedDelays[s]
+			op.Annotations = step.moveDelay(op.Annotations)
+			x.proposedDelays[s], ops = op, append(ops, op)
+		}
+	}
 	return ops
+}
+
+// movedAnnotations returns the annotations of a Redeliver that is being applied. Its delay has moved with the
+// steps of the clock since it was proposed.
+func (q *Queue) movedAnnotations(op *Op) []byte {
+	if x := q.extras; x != nil && parseDelay(op.Annotations).Due != 0 {
+		if proposed, ok := x.proposedDelays[op.Seq]; ok {
+			delete(x.proposedDelays, op.Seq)
+			return proposed.Annotations
+		}
+	}
+	return op.Annotations
 }
 
 // retime lets change alter the times of each message in the block, and then recomputes soonest and

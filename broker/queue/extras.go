@@ -8,6 +8,7 @@ type extras struct {
 	annotationsDropped uint64
 	formats            map[Seq]uint32 // the message-format of each message for which it is not 0
 	aside              map[Seq]bool   // acquired messages that no consumer holds; see Queue.SetAside
+	proposedDelays     map[Seq]Op     // each Redeliver with a redelivery delay that is not applied yet, moved by the steps of the clock since
 
 	lastValues *lastValues // the index of a last-value queue; nil until a message needs it
 	replaced   uint64      // the number of messages dequeued with the reason Replaced

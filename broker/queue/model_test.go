@@ -546,7 +546,7 @@ func digest(s *State) string {
 		fmt.Fprintf(&b, "%d %+v next %d, %d messages, %d bytes, flow %+v\n", q.ID, *q.Definition, q.nextSeq, q.count, q.size, q.flow)
 		for seq, ok := q.index.next(anyState, 0); ok; seq, ok = q.index.next(anyState, seq+1) {
 			m, _ := q.Get(seq)
-			m.Payload, m.Returned, m.Lacks = nil, false, 0 // none is known after a restart
+			m.Payload, m.Returned, m.Lacks, m.Origins = nil, false, 0, 0 // none is known after a restart
 			fmt.Fprintf(&b, "  %d %+v\n", seq, m)
 		}
 		ids := slices.SortedFunc(slices.Values(q.duplicates.all()), cmp.Compare[uint64])
