@@ -93,6 +93,164 @@ func TestMessagesFromTheFutureKeepTheirTimes(t *testing.T) {
 	})
 }
 
+// expectWaiting checks the depth of the queue ttl and the number of delayed messages in the queue delay.
+func expectWaiting(t *Simulation, r *Router, living, delayed int) {
+	t.Helper()
+	got := map[any]any{}
+	for _, row := range r.Query(t, "queue", "name", "msgDepth", "scheduledCount") {
+		got[row["name"]] = row[map[any]string{"ttl": "msgDepth", "delay": "scheduledCount"}[row["name"]]]
+	}
+	if fmt.Sprint(got["ttl"], got["delay"]) != fmt.Sprint(living, delayed) {
+		t.Errorf("%v messages live and %v are delayed, want %d and %d", got["ttl"], got["delay"], living, delayed)
+	}
+}
+
+// QUEUE 13.11: the messages were stored under a right clock. The machines boot with a wrong one, which is then corrected.
+func TestCorrectionAfterABootKeepsStoredTimes(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"interior", "cluster"} {
+		for _, wrongBy := range []time.Duration{2 * time.Minute, -2 * time.Minute} {
+			Simulated(t, fmt.Sprint(kind, ", wrong by ", wrongBy), func(t *Simulation) {
+				hub := Interior(t, "hub")
+				site := NewSpoke(hub, "site", kind, QueueSection("ttl"), QueueSection("delay"))
+				Start(append(site.Members, hub)...)
+				s := site.Host().Connect(t)
+				s.Sender(Named, "ttl").Put(living("m", 6*time.Minute))
+				s.Sender(Named, "delay").Put(Delayed("m", 360_000))
+				end := time.Now().Add(6 * time.Minute)
+				time.Sleep(3 * time.Minute)
+				site.Kill()
+				time.Sleep(time.Second)
+				setClocks(wrongBy, site.Members...)
+				Start(site.Members...)
+				time.Sleep(20 * time.Second)
+				setClocks(0, site.Members...)
+				time.Sleep(time.Until(end) - 10*time.Second)
+				expectWaiting(t, site.Host(), 1, 1)
+				time.Sleep(20 * time.Second)
+				if wrongBy < 0 { // the broker cannot know that the expiry time was right
+					expectWaiting(t, site.Host(), 1, 0)
+					time.Sleep(-wrongBy)
+				}
+				expectWaiting(t, site.Host(), 0, 0)
+			})
+		}
+	}
+}
+
+// QUEUE 13.11: the broker's clock is corrected. Absolute times move only if their sender has shared that clock, also when the broker repeats the step at a start.
+func TestAbsoluteTimesMoveOnlyWithTheirClock(t *testing.T) {
+	t.Parallel()
+	const duration = 5 * time.Minute
+	for _, wrongBy := range []time.Duration{2 * time.Minute, -2 * time.Minute} {
+		for _, crashes := range []bool{false, true} {
+			Simulated(t, fmt.Sprint("wrong by ", wrongBy, ", crash ", crashes), func(t *Simulation) {
+				r := Standalone(t, StoreSection(t), QueueSection("ttl"), QueueSection("delay"))
+				setClocks(wrongBy, r)
+				Start(r)
+				s := r.Connect(t)
+				expiring, delayed, start := s.Sender(Named, "ttl"), s.Sender(Named, "delay"), time.Now()
+				senders := []struct {
+					ahead           time.Duration
+					hasTTL, created bool
+				}{{0, false, false}, {wrongBy, true, false}, {0, true, false}, {0, false, true}, {wrongBy, false, true}, {0, true, true}}
+				for _, sender := range senders {
+					now := start.Add(sender.ahead)
+					m, end := Annotated("m", "x-opt-delivery-time", now.Add(duration).UnixMilli()), now.Add(duration)
+					m.Header, m.Properties = &amqp.Header{Durable: true}, &amqp.Properties{}
+					if sender.created {
+						m.Properties.CreationTime = amqp.Some(amqp.Timestamp(now.UnixMilli()))
+					}
+					state := func(ttl time.Duration) {
+						m.Properties.AbsoluteExpiryTime = amqp.Some(amqp.Timestamp(end.Add(ttl - duration).UnixMilli()))
+						if sender.hasTTL {
+							m.Header.TTL = amqp.Some(uint32(ttl.Milliseconds()))
+						}
+					}
+					state(day)
+					delayed.Put(m)
+					m.MessageAnnotations = nil
+					state(duration)
+					expiring.Put(m)
+				}
+				setClocks(0, r)
+				time.Sleep(5 * time.Second)
+				if crashes {
+					KillAndWait(r)
+					Start(r)
+				}
+				time.Sleep(time.Until(start.Add(duration)) - 10*time.Second)
+				expectWaiting(t, r, len(senders), len(senders))
+				time.Sleep(20 * time.Second)
+				expectWaiting(t, r, 0, 0)
+			})
+		}
+	}
+}
+
+// QUEUE 13.11: the sender shares the broker's slow clock. Qpid JMS would discard a message with the time that the sender has stated.
+func TestKeptMessageDoesNotLookExpired(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), QueueSection("ttl"))
+		setClocks(-3*day, r)
+		Start(r)
+		m, end := living("m", day), time.Now().Add(day)
+		m.Properties = &amqp.Properties{AbsoluteExpiryTime: amqp.Some(amqp.Timestamp(end.Add(-3 * day).UnixMilli()))}
+		r.Connect(t).Sender(Named, "ttl").Put(m)
+		setClocks(0, r)
+		time.Sleep(5 * time.Second)
+		got := time.UnixMilli(int64(r.Connect(t).Receiver("ttl").Fetch("m").Message.Properties.AbsoluteExpiryTime.V))
+		if got.Sub(end).Abs() > time.Second {
+			t.Errorf("the consumer sees the expiry time %v, want %v", got, end)
+		}
+	})
+}
+
+// QUEUE 13.11: a step back, a clean restart, which also keeps a message that is not durable, and a step forward.
+func TestStepsAroundARestartExpireNothing(t *testing.T) {
+	t.Parallel()
+	for _, durable := range []bool{true, false} {
+		Simulated(t, fmt.Sprint("durable ", durable), func(t *Simulation) {
+			r := Standalone(t, StoreSection(t), QueueSection("ttl"))
+			setClocks(2*time.Hour, r)
+			Start(r)
+			m := living("m", 10*time.Minute)
+			m.Header.Durable = durable
+			r.Connect(t).Sender(Named, "ttl").Put(m)
+			setClocks(0, r)
+			time.Sleep(5 * time.Second)
+			r.Process.Terminate(t)
+			Start(r)
+			setClocks(time.Hour, r)
+			time.Sleep(5 * time.Second)
+			r.Connect(t).Receiver("ttl").ExpectOnly("m")
+		})
+	}
+}
+
+// QUEUE 14.7: all clocks are right, and the message expires on its way.
+func TestSlowUplinkRevivesNoMessage(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "hub", StoreSection(t), QueueSection("sales"))
+		shop := Edge(t, "shop", StoreSection(t), ForwardingQueue("outbox", "sales", nil)).Join(hub)
+		Start(hub, shop)
+		out, in := shop.Connect(t).Sender(Named, "outbox"), hub.Connect(t).Receiver("sales")
+		out.Put(Durable("first"))
+		Accept(in.Fetch("first"))
+		in.Grant(5)
+		t.SlowDown(hub, 4*time.Second)
+		m := living("expired", 2*time.Second)
+		m.Properties = &amqp.Properties{AbsoluteExpiryTime: amqp.Some(amqp.Timestamp(time.Now().Add(2 * time.Second).UnixMilli()))}
+		out.Put(m, Durable("last"))
+		time.Sleep(20 * time.Second)
+		if got := in.Unread(); len(got) != 1 || got[0].Body() != "last" {
+			t.Errorf("%d messages have arrived, want only the one without a time to live", len(got))
+		}
+	})
+}
+
 // QUEUE 14.7: the sender shares its site's wrong clock.
 func TestForwardedMessageKeepsItsTimeToLive(t *testing.T) {
 	t.Parallel()
@@ -120,6 +278,34 @@ func TestForwardedMessageKeepsItsTimeToLive(t *testing.T) {
 				hub.Connect(t).Receiver("sales").ExpectOnly()
 			})
 		}
+	}
+}
+
+// An edit reaches only the leader. The clocks are corrected, and a member with the old file takes over.
+func TestOldFileUndoesNoEditAfterAStep(t *testing.T) {
+	t.Parallel()
+	for _, wrongBy := range []time.Duration{-time.Hour, time.Hour} {
+		Simulated(t, fmt.Sprint("wrong by ", wrongBy), func(t *Simulation) {
+			limited := func(count int) string { return Section("queue", Attributes{"name": "limited", "maxCount": count}) }
+			hub := Interior(t, "hub")
+			site := NewSpoke(hub, "site", "cluster", limited(10))
+			setClocks(wrongBy, site.Members...)
+			Start(append(site.Members, hub)...)
+			time.Sleep(time.Minute)
+			leader := site.Host()
+			leader.ReplaceSection(limited(10), limited(5))
+			leader.Reload()
+			leader.Agent(t).Await("queue", "limited", Attributes{"maxCount": 5})
+			for _, ahead := range []time.Duration{wrongBy / 2, 0} {
+				setClocks(ahead, site.Members...)
+				time.Sleep(20 * time.Second)
+			}
+			site.TransferFrom(leader)
+			time.Sleep(20 * time.Second)
+			if got := site.Host().Query(t, "queue", "name", "maxCount")[0]["maxCount"]; fmt.Sprint(got) != "5" {
+				t.Errorf("maxCount is %v after the failover, want 5", got)
+			}
+		})
 	}
 }
 
