@@ -76,18 +76,8 @@ func (co *core) stakeClaim(c *Conn, id string, a *amqp.Attach) {
 	s, ok := succession.Read(a.Properties)
 	if ok && c.succession.ticket == "" && co.open.all[c.opts.ID] != nil {
 		c.succession.ticket, c.succession.waits = s.Ticket, true
-		co.successions.claims.Claim(claimant{c}, id, titleTo(id, c.principal()), s)
+		co.successions.claims.Claim(claimant{c}, id, c.principal().TitleTo(id), s)
 	}
-}
-
-func titleTo(id string, who gate.Principal) succession.Title {
-	switch {
-	case who.HasAssignedID(id):
-		return succession.Assigned
-	case who.HasImpliedID(id):
-		return succession.Implied
-	}
-	return succession.Allowed
 }
 
 // holdForClaim keeps an attach until the claim of its connection is admitted, and reports whether it has.

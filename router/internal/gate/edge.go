@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/succession"
 )
 
 // This file has the rights that the role edge implies, whatever the policy lists: the links of the
@@ -79,15 +80,16 @@ func (who Principal) CheckID() *amqp.Error {
 // broker under the id for another user or group, forgetRival is the command that removes that broker.
 // ClaimID returns either a refusal, or the indexes of the holders to disconnect with [ErrIDTaken].
 //
-// An id that only the role implies is never shared between users or groups. The router that had the
-// id first keeps it, unless policy assigns the id to the newcomer.
+// Between different users or groups, the better title has the id. An id that only the role implies
+// for both stays with the router that had it first.
 func (who Principal) ClaimID(id string, holders []Principal, forgetRival string) (displaced []int, refusal *amqp.Error) {
+	title := who.TitleTo(id)
 	for i, holder := range holders {
-		switch {
-		case who.Trust == holder.Trust, !who.HasImpliedID(id) && !holder.HasImpliedID(id):
-		case who.HasAssignedID(id):
+		switch order := title.Compare(holder.TitleTo(id)); {
+		case who.Trust == holder.Trust:
+		case order > 0:
 			displaced = append(displaced, i)
-		default:
+		case order < 0, title == succession.Implied:
 			return nil, ErrIDTaken(id)
 		}
 	}
@@ -105,10 +107,16 @@ func (who Principal) HasImpliedID(id string) bool {
 	return who.Rights != nil && !who.mayUse(who.Rights.Sources, id, address.NameOf(id))
 }
 
-// HasAssignedID reports whether an edge router is unrestricted, has logged in under an id, or has sources
-// that list it without a wildcard.
-func (who Principal) HasAssignedID(id string) bool {
-	return who.Trust.sponsor == "" || (who.HasLoggedIn && id == who.User) || who.Rights.Sources.HasLiteral(id, who.User)
+// TitleTo returns how far policy entitles an edge router to an id. The id is assigned if the router
+// is unrestricted, has logged in under it, or has sources that list it without a wildcard.
+func (who Principal) TitleTo(id string) succession.Title {
+	switch {
+	case who.Trust.sponsor == "", who.HasLoggedIn && id == who.User, who.Rights.Sources.HasLiteral(id, who.User):
+		return succession.Assigned
+	case who.HasImpliedID(id):
+		return succession.Implied
+	}
+	return succession.Allowed
 }
 
 // ErrIDTaken returns the error for an edge router that must leave its id to another router.

@@ -3,6 +3,7 @@ package succession
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,8 +27,14 @@ type Title byte
 const (
 	Implied  Title = 'i' // only the role allows the id
 	Allowed  Title = 'o' // a wildcard among the sources allows it
-	Assigned Title = 'a' // it displaces the claims whose title is Implied
+	Assigned Title = 'a' // policy names the id, or does not restrict the edge router
 )
+
+// Compare orders titles from the least to the best. An edge router yields its id to one with a better title.
+func (t Title) Compare(other Title) int {
+	order := []Title{Implied, Allowed, Assigned}
+	return cmp.Compare(slices.Index(order, t), slices.Index(order, other))
+}
 
 // A claim is one connection's request for the id of an edge router.
 type claim struct {

@@ -30,7 +30,7 @@ type Conn interface {
 	Admit()                  // serve the connection
 	Replace()                // end it, because its router has abandoned it
 	Expire()                 // end it, because it is silent while another connection claims its id
-	Displace(id string)      // end it, because policy assigns its id to another router
+	Displace(id string)      // end it, because another router has a better title to its id
 	Refuse(id, place string) // end it, because a live router at place has had its id first
 }
 
@@ -200,7 +200,7 @@ func (t *Table) review(id string) {
 	if x == nil {
 		return
 	}
-	all := t.watchHolders(x, t.displaceImplied(x, t.replacePredecessors(x)))
+	all := t.watchHolders(x, t.displaceLesser(x, t.replacePredecessors(x)))
 	t.refuseDuplicates(x, all)
 	isHeld := slices.ContainsFunc(all, func(c contender) bool { return c.standing != waiting })
 	if !isHeld && len(all) > 0 {
@@ -243,19 +243,19 @@ func (t *Table) replacePredecessors(x *contest) []contender {
 	return slices.DeleteFunc(all, func(c contender) bool { return abandoned[c.Ticket] })
 }
 
-// displaceImplied ends the claims that only the role implies, if policy assigns the id to another.
-// It returns the remaining claims of all.
-func (t *Table) displaceImplied(x *contest, all []contender) []contender {
-	if !slices.ContainsFunc(all, func(c contender) bool { return c.title == Assigned }) {
+// displaceLesser ends the claims whose title is not the best. It returns the remaining claims of all.
+func (t *Table) displaceLesser(x *contest, all []contender) []contender {
+	if len(all) == 0 {
 		return all
 	}
+	best := slices.MaxFunc(all, func(a, b contender) int { return a.title.Compare(b.title) }).title
 	for _, c := range slices.Clone(x.local) {
-		if c.title == Implied {
+		if c.title != best {
 			t.remove(c)
 			c.conn.Displace(c.id)
 		}
 	}
-	return slices.DeleteFunc(all, func(c contender) bool { return c.title == Implied })
+	return slices.DeleteFunc(all, func(c contender) bool { return c.title != best })
 }
 
 func (t *Table) admit(c *localClaim) {
