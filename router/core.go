@@ -280,6 +280,7 @@ func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 	}
 	l.removed = true
 	c := l.conn
+	c.dropHeld(l)
 	c.lock()
 	l.up = false
 	k, blocked := l.counts, l.blocked

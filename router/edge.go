@@ -60,11 +60,12 @@ type edge struct {
 
 // uplinkStatus is the part of an edge router's state that any goroutine may read.
 type uplinkStatus struct {
-	conn    atomic.Pointer[Conn]   // the active connection to an interior router
-	joined  atomic.Bool            // the uplink has all required links
-	cutOff  atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
-	address *addressEntry          // the address that stands for all destinations beyond this router; set once
-	seed    maphash.Seed           // seeds the hash by which the router recognizes its own multicasts; set once
+	conn      atomic.Pointer[Conn]   // the active connection to an interior router
+	joined    atomic.Bool            // the uplink has all required links
+	cutOff    atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
+	duplicate atomic.Pointer[string] // why the router was refused its id; nil once it has the id
+	address   *addressEntry          // the address that stands for all destinations beyond this router; set once
+	seed      maphash.Seed           // seeds the hash by which the router recognizes its own multicasts; set once
 }
 
 // startEdge creates the state of an edge router.
@@ -151,6 +152,7 @@ func (e *edge) activate() {
 			lc.startAnonymous(in)
 		}
 		lc.unlock()
+		co.noteOwnID(p.link.conn)
 	})
 	e.require(downlink)
 	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
@@ -480,7 +482,7 @@ func (r *Router) CutOff() string {
 		return *why
 	}
 	if !r.uplink.joined.Load() {
-		return "no interior router has attached the edge router's links yet"
+		return cmp.Or(r.RefusedAsDuplicate(), "no interior router has attached the edge router's links yet")
 	}
 	return ""
 }

@@ -338,7 +338,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 // help, because it stays in memory until the client detaches it. A restricted edge router has many
 // clients, so it is closed only if it holds most of the budget, and leaves none for the others.
 func (lc *lockedConn) chargeLinks() *amqp.Error {
-	more := lc.eng.Kept - int(lc.linkAccount.Used.Load())
+	more := lc.eng.Kept + int(lc.succession.heldBytes.Load()) - int(lc.linkAccount.Used.Load())
 	lc.linkAccount.Charge(more)
 	switch all := lc.linkAccount.Budget; {
 	case more <= 0 || lc.linkAccount.Fits(0):

@@ -1,7 +1,11 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -18,6 +22,8 @@ import (
 type successions struct {
 	claims *succession.Table
 	books  map[string]succession.Book // by the host:port of inter-router connectors; all uplinks share ""
+	// reports has the ids that this interior router lists as duplicates, each with the timer that ends its report.
+	reports map[string]*Timer
 }
 
 // connSuccession is the part of that state that belongs to one connection. The core owns it.
@@ -25,11 +31,20 @@ type connSuccession struct {
 	secret succession.Secret // set if this router has stated the connection's ticket
 	ticket succession.Ticket // set if the peer has
 	waits  bool              // the peer is an edge router whose claim to its id is not admitted
-	held   []event           // the attaches that wait for that, in order
+
+	held      map[*link]heldAttach // the attaches that wait for that; nil once they are released
+	heldCount int                  // how many have been held
+	heldBytes atomic.Int64         // their size, which the reader charges to the connection's links
+}
+
+// A heldAttach is the attach of a link whose connection waits for its id.
+type heldAttach struct {
+	event
+	order, size int
 }
 
 func (co *core) startSuccessions() {
-	co.successions = successions{succession.NewTable(successionHost{co}), map[string]succession.Book{}}
+	co.successions = successions{succession.NewTable(successionHost{co}), map[string]succession.Book{}, map[string]*Timer{}}
 }
 
 // bookName selects the connections of which c may be the successor.
@@ -52,7 +67,7 @@ func (co *core) endSuccession(c *Conn) {
 		co.successions.books[c.bookName()] = co.successions.books[c.bookName()].Ended(secret)
 	}
 	co.successions.claims.Ended(claimant{c})
-	c.succession.held = nil
+	c.takeHeld()
 }
 
 // replaceNeighbours ends the inter-router connections that c replaces, according to the attach of
@@ -86,8 +101,33 @@ func (c *Conn) holdForClaim(l *link, a *amqp.Attach, p gate.Permit) bool {
 	if !s.waits && s.held == nil {
 		return false
 	}
-	s.held = append(s.held, event{kind: eventAttach, link: l, attach: a.Clone(), permit: p})
+	if s.held == nil {
+		s.held = map[*link]heldAttach{}
+	}
+	size := len(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, a))
+	s.held[l] = heldAttach{event{kind: eventAttach, link: l, attach: a.Clone(), permit: p}, s.heldCount, size}
+	s.heldCount++
+	s.heldBytes.Add(int64(size))
 	return true
+}
+
+// dropHeld forgets the attach of a link that has ended, if that is held.
+func (c *Conn) dropHeld(l *link) {
+	if h, ok := c.succession.held[l]; ok {
+		c.succession.heldBytes.Add(-int64(h.size))
+		delete(c.succession.held, l)
+	}
+}
+
+// takeHeld removes all held attaches, and returns them in the order of their arrival.
+func (c *Conn) takeHeld() []heldAttach {
+	held := c.succession.held
+	if held == nil {
+		return nil
+	}
+	c.succession.held = nil
+	c.succession.heldBytes.Store(0)
+	return slices.SortedFunc(maps.Values(held), func(a, b heldAttach) int { return cmp.Compare(a.order, b.order) })
 }
 
 // learnClaim handles an address that the router n announces or withdraws, and reports whether it is a claim.
@@ -130,32 +170,33 @@ func (r claimRouter) Place() string     { return "at router " + r.n.id }
 // claimant implements [succession.Conn].
 type claimant struct{ c *Conn }
 
-func (x claimant) Patience() time.Duration { return x.c.withRoundTrips(uplinkSilenceLimit) }
+func (x claimant) Patience() time.Duration    { return x.c.withRoundTrips(uplinkSilenceLimit) }
+func (x claimant) IdleTimeout() time.Duration { return time.Duration(x.c.heartbeatTimeout()) }
 func (x claimant) Place() string {
 	return fmt.Sprintf("at router %s from %s", x.c.r.opts.ID, incident.HostOnly(x.c.opts.Host))
 }
 
-func (x claimant) Signs() (readAt, deadline time.Duration) {
+func (x claimant) Signs() (heardAt, deadline time.Duration) {
 	c, co := x.c, &x.c.r.core
-	heardAt := max(co.heardAt(c), co.resumedAt.Load(), c.resumedAt.Load())
+	heard := co.heardAt(c)
 	if c.paused.Load() {
-		heardAt = co.now()
+		heard = co.now()
 	}
-	return time.Duration(c.lastNonEmptyRead.Load()), time.Duration(heardAt) + x.Patience()
+	return time.Duration(heard), time.Duration(max(heard, co.resumedAt.Load(), c.resumedAt.Load())) + x.Patience()
 }
 
-func (x claimant) Admit() {
-	s := &x.c.succession
-	s.waits = false
-	if s.held == nil {
+func (x claimant) Admit(id string, wasRefused bool) {
+	x.c.succession.waits = false
+	if wasRefused {
+		x.c.r.core.clearDuplicateID(id)
+	}
+	if x.c.succession.held == nil {
 		return
 	}
 	x.c.r.postCall(func(co *core) {
-		held := s.held
-		s.held = nil
-		for i := range held {
-			if !held[i].link.removed {
-				co.handleEvent(&held[i])
+		for _, h := range x.c.takeHeld() {
+			if !h.link.removed {
+				co.handleEvent(&h.event)
 			}
 		}
 	})
@@ -166,52 +207,15 @@ func (x claimant) Expire() {
 	x.cut("the edge router is silent, and a new connection has its id")
 }
 
+func (x claimant) TurnAway(id string) {
+	x.c.r.core.closeEdge(x.c, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+		Description: fmt.Sprintf("too many edge routers wait for the id %s: give each a unique id", id)})
+}
+
 func (x claimant) Displace(id string) { x.c.r.core.closeEdge(x.c, gate.ErrIDTaken(id)) }
 
 // cut ends the connection without a close frame, which the peer would not read.
 func (x claimant) cut(why string) {
 	x.c.abortReason.Store(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: why})
 	x.c.wire.Cut()
-}
-
-// condDuplicateID is the condition with which an interior router closes the later of two edge routers with one id.
-const condDuplicateID amqp.Symbol = "qd:duplicate-router-id"
-
-func (x claimant) Refuse(id, place string) {
-	reason := fmt.Sprintf("two edge routers have the id %s: the one %s keeps it, and the later one %s is refused; give each a unique id", id, place, x.Place())
-	x.c.r.reportDuplicateID(x.c, id, reason)
-	x.c.r.core.closeEdge(x.c, &amqp.Error{Condition: condDuplicateID, Description: reason})
-}
-
-// noteDuplicateID reports it at an edge router if its interior router has closed c because of a duplicate id.
-func (c *Conn) noteDuplicateID(closedWith *amqp.Error) {
-	if closedWith.Condition == condDuplicateID && c.opts.Role == RoleEdge && !c.opts.Incoming {
-		c.r.reportDuplicateID(c, c.r.opts.ID, closedWith.Description)
-	}
-}
-
-func (r *Router) reportDuplicateID(c *Conn, id, reason string) {
-	r.logf("ROUTER_CORE", Error, "[C%d] %s", c.opts.ID, reason)
-	r.NoteFailure(Failure{What: incident.DuplicateRouter, Container: id, Reason: reason})
-}
-
-// duplicateEdgeDelay is the delay before each of the two checks of checkDuplicate. An edge router
-// that states no claim appears in two places after a failover, until its former interior router
-// notices the loss.
-const duplicateEdgeDelay = 30 * time.Second
-
-// checkDuplicate schedules a check, after duplicateEdgeDelay, that records a failure if the edge
-// router address a has several destinations, of which one has no claim (EDGE 7.4). If again is set,
-// the duplicate must be confirmed by a second check.
-func (co *core) checkDuplicate(a *addressEntry, again bool) {
-	co.after(duplicateEdgeDelay, func() {
-		switch id := a.key.Text(); {
-		case co.table[a.key] != a || co.pathsToEdge(id) <= max(1, co.successions.claims.Holders(id)):
-		case again:
-			co.checkDuplicate(a, false)
-		default:
-			co.NoteFailure(Failure{What: incident.DuplicateRouter, Container: id,
-				Reason: fmt.Sprintf("two edge routers have the id %s: replies for the clients of one may go to the other; give each a unique id", id)})
-		}
-	})
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -72,7 +73,7 @@ func (s *Server) notReadyReasons() (missing []string) {
 		}
 	}
 	if uplinks > 0 && up == 0 {
-		missing = append(missing, "no connector of role edge is connected")
+		missing = append(missing, cmp.Or(s.router.RefusedAsDuplicate(), "no connector of role edge is connected"))
 	} else if why := s.router.CutOff(); uplinks > 0 && why != "" {
 		missing = append(missing, why)
 	}

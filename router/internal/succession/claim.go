@@ -45,9 +45,12 @@ type claim struct {
 	age      time.Duration // if proven: how long it had held the id when the other claim appeared
 }
 
-// precedes reports whether c comes before another claim: it has held the id for longer or, if that
-// does not decide, has the lower ticket. All interior routers get the same result.
+// precedes reports whether c comes before another claim: only the other's router has been refused, or
+// else c has held the id for longer, or else it has the lower ticket. All interior routers get the same result.
 func (c *claim) precedes(other *claim) bool {
+	if c.wasRefused != other.wasRefused {
+		return other.wasRefused
+	}
 	return cmp.Or(cmp.Compare(other.age, c.age), cmp.Compare(c.Ticket, other.Ticket)) < 0
 }
 
@@ -55,14 +58,18 @@ func (c *claim) precedes(other *claim) bool {
 // client can name the phase, and routers that do not know claims ignore it as a directory record.
 const keyPrefix = string(address.Mobile) + "e$queues/edge/"
 
-// key returns the announcement of c: LETTERS/AGE/TICKET,PREDECESSOR,.../ID. The letters are its standing
-// and its title, and the age is in milliseconds.
+// key returns the announcement of c: LETTERS/AGE/TICKET,PREDECESSOR,.../ID. The letters are its standing,
+// its title and, if its router has been refused, "r". The age is in milliseconds.
 func (c *claim) key() string {
 	tickets := string(c.Ticket)
 	for _, t := range c.predecessors {
 		tickets += "," + string(t)
 	}
-	return fmt.Sprintf("%s%c%c/%d/%s/%s", keyPrefix, c.standing, c.title, c.age.Milliseconds(), tickets, c.id)
+	letters := string([]byte{byte(c.standing), byte(c.title)})
+	if c.wasRefused {
+		letters += "r"
+	}
+	return fmt.Sprintf("%s%s/%d/%s/%s", keyPrefix, letters, c.age.Milliseconds(), tickets, c.id)
 }
 
 // IsAnnouncement reports whether the key of an announced address is that of a claim.
@@ -71,7 +78,7 @@ func IsAnnouncement(key string) bool { return strings.HasPrefix(key, keyPrefix) 
 // parseKey returns the claim of an announcement, or nil if that is malformed.
 func parseKey(key string) *claim {
 	fields := strings.SplitN(strings.TrimPrefix(key, keyPrefix), "/", 4)
-	if len(fields) < 4 || len(fields[0]) != 2 {
+	if len(fields) < 4 || len(fields[0]) < 2 {
 		return nil
 	}
 	c := &claim{id: fields[3], standing: standing(fields[0][0]), title: Title(fields[0][1])}
@@ -79,7 +86,7 @@ func parseKey(key string) *claim {
 	if err != nil || (c.standing != waiting && c.standing != holding && c.standing != proven) {
 		return nil
 	}
-	c.age = time.Duration(age) * time.Millisecond
+	c.age, c.wasRefused = time.Duration(age)*time.Millisecond, fields[0][2:] == "r"
 	tickets := strings.Split(fields[2], ",")
 	c.Ticket = Ticket(tickets[0])
 	for _, t := range tickets[1:] {

@@ -20,18 +20,22 @@ type Host interface {
 // A Conn is the connection of an edge router to this router. Values for one connection are equal.
 // Its methods must not call the table.
 type Conn interface {
-	// Signs returns when data was last read, and until when the peer may stay silent.
-	Signs() (readAt, deadline time.Duration)
+	// Signs returns when the peer was last heard, and until when it may stay silent. Whatever the
+	// peer does to postpone the deadline also counts as heard, so a holder either expires or is proven.
+	Signs() (heardAt, deadline time.Duration)
 	// Patience returns how long a live peer may be silent.
 	Patience() time.Duration
+	// IdleTimeout returns how long the connection's listener waits for a silent peer.
+	IdleTimeout() time.Duration
 	// Place describes the connection for an operator.
 	Place() string
 
-	Admit()                  // serve the connection
-	Replace()                // end it, because its router has abandoned it
-	Expire()                 // end it, because it is silent while another connection claims its id
-	Displace(id string)      // end it, because another router has a better title to its id
-	Refuse(id, place string) // end it, because a live router at place has had its id first
+	Admit(id string, wasRefused bool) // serve the connection
+	Replace()                         // end it, because its router has abandoned it
+	Expire()                          // end it, because it is silent while another connection claims its id
+	TurnAway(id string)               // end it, because too many connections wait for its id
+	Displace(id string)               // end it, because another router has a better title to its id
+	Refuse(id, place string)          // end it, because a live router at place has had its id first
 }
 
 // A Router is another interior router. Values for one router are equal.
@@ -64,6 +68,8 @@ type localClaim struct {
 	admittedAt  time.Duration
 	isContested bool
 	contestedAt time.Duration
+	isVacant    bool // the id has had no holder since vacantAt, while the claim has waited
+	vacantAt    time.Duration
 }
 
 type remoteClaim struct {
@@ -202,13 +208,8 @@ func (t *Table) review(id string) {
 	}
 	all := t.watchHolders(x, t.displaceLesser(x, t.replacePredecessors(x)))
 	t.refuseDuplicates(x, all)
-	isHeld := slices.ContainsFunc(all, func(c contender) bool { return c.standing != waiting })
-	if !isHeld && len(all) > 0 {
-		first := firstOf(all, waiting)
-		if i := slices.IndexFunc(x.local, func(c *localClaim) bool { return &c.claim == first.claim }); i >= 0 {
-			t.admit(x.local[i])
-		}
-	}
+	t.fillVacancy(x, all)
+	t.limitWaiting(x)
 	for _, c := range x.local {
 		if key := c.key(); key != c.announced {
 			t.host.Announce(c.announced, key, len(x.remote) > 0)
@@ -258,9 +259,51 @@ func (t *Table) displaceLesser(x *contest, all []contender) []contender {
 	return slices.DeleteFunc(all, func(c contender) bool { return c.title != best })
 }
 
+// fillVacancy gives an id without a holder to the first waiting claim, if that is at this router. A
+// router that has been refused first leaves the former holder time to return.
+func (t *Table) fillVacancy(x *contest, all []contender) {
+	isVacant := !slices.ContainsFunc(all, func(c contender) bool { return c.standing != waiting })
+	first, now := firstOf(all, waiting), t.host.Now()
+	for _, c := range x.local {
+		if isVacant != c.isVacant {
+			c.isVacant, c.vacantAt = isVacant, now
+		}
+		if isVacant && &c.claim == first.claim && now >= c.eligibleAt() {
+			t.admit(c)
+		}
+	}
+}
+
+// eligibleAt returns from when a waiting claim may have an id that stays without a holder.
+func (c *localClaim) eligibleAt() time.Duration {
+	if !c.wasRefused {
+		return c.vacantAt
+	}
+	return c.vacantAt + max(c.conn.IdleTimeout(), c.conn.Patience())
+}
+
+// maxWaiting is the number of claims that may wait for one id at one router. It bounds the cost of a review.
+const maxWaiting = 4
+
+// limitWaiting ends the waiting claims beyond maxWaiting: first those of refused routers, and of each kind the latest.
+func (t *Table) limitWaiting(x *contest) {
+	var queue []*localClaim
+	for _, wasRefused := range []bool{false, true} {
+		for _, c := range x.local {
+			if c.standing == waiting && c.wasRefused == wasRefused {
+				queue = append(queue, c)
+			}
+		}
+	}
+	for _, c := range queue[min(len(queue), maxWaiting):] {
+		t.remove(c)
+		c.conn.TurnAway(c.id)
+	}
+}
+
 func (t *Table) admit(c *localClaim) {
 	c.standing, c.admittedAt = holding, t.host.Now()
-	c.conn.Admit()
+	c.conn.Admit(c.id, c.wasRefused)
 }
 
 // deadline returns until when a holder may stay silent. It sends no heartbeats before it is admitted.
@@ -284,12 +327,12 @@ func (t *Table) watchHolders(x *contest, all []contender) []contender {
 		if !c.isContested {
 			c.isContested, c.contestedAt = true, now
 		}
-		switch readAt, _ := c.conn.Signs(); {
+		switch heardAt, _ := c.conn.Signs(); {
 		case now >= c.deadline():
 			all = slices.DeleteFunc(all, func(other contender) bool { return other.claim == &c.claim })
 			t.remove(c)
 			c.conn.Expire()
-		case readAt > c.contestedAt+c.conn.Patience(): // earlier data may be the last of a process that has ended
+		case heardAt > c.contestedAt+c.conn.Patience(): // earlier data may be the last of a process that has ended
 			c.standing, c.age = proven, (c.contestedAt - c.admittedAt).Truncate(time.Millisecond)
 		}
 	}
@@ -307,6 +350,7 @@ func (t *Table) refuseDuplicates(x *contest, all []contender) {
 		if c.standing == waiting || (c.standing == proven && first.precedes(&c.claim)) {
 			t.remove(c)
 			c.conn.Refuse(c.id, first.at.Place())
+			t.postReview(c.id) // the proof must not count against a later claim
 		}
 	}
 }
@@ -321,14 +365,24 @@ func firstOf(all []contender, s standing) (first contender) {
 	return first
 }
 
-// scheduleReview repeats the review while this router has a holder whose id is contested.
+// scheduleReview repeats the review while this router has a holder whose id is contested, or a claim
+// that is not yet eligible for a vacant id.
 func (t *Table) scheduleReview(id string, x *contest, isContested bool) {
-	i := slices.IndexFunc(x.local, func(c *localClaim) bool { return c.standing != waiting })
-	if i < 0 || !isContested || x.hasTimer {
+	now := t.host.Now()
+	var due []time.Duration
+	for _, c := range x.local {
+		switch {
+		case c.standing != waiting && isContested:
+			due = append(due, c.deadline())
+		case c.standing == waiting && c.isVacant && now < c.eligibleAt():
+			due = append(due, c.eligibleAt())
+		}
+	}
+	if len(due) == 0 || x.hasTimer {
 		return
 	}
 	x.hasTimer = true
-	t.host.AfterHeartbeat(x.local[i].deadline()-t.host.Now(), func() {
+	t.host.AfterHeartbeat(slices.Min(due)-now, func() {
 		x.hasTimer = false
 		t.review(id)
 	})

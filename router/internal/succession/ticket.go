@@ -20,6 +20,9 @@ import (
 // secrets of earlier connections.
 const property amqp.Symbol = "qd.succession"
 
+// refusedProperty is the attach property with which a router states that it has been refused as a duplicate.
+const refusedProperty amqp.Symbol = "qd.refused"
+
 // maxPredecessors is the number of ended connections that a router names. The attach of the latest
 // may have been lost, so that the peer still has an earlier one.
 const maxPredecessors = 3
@@ -43,29 +46,45 @@ func (t Ticket) isValid() bool {
 }
 
 // A Book has the secrets of a router's latest ended connections. The zero value has none.
-type Book struct{ ended []Secret }
+type Book struct {
+	ended   []Secret
+	refused Secret // of the latest connection that was refused as a duplicate, unless a later one was admitted
+}
 
 // Begin returns the secret of a new connection, and the properties of the attach that states its
-// ticket and its predecessors.
+// ticket, its predecessors, and whether one of those was refused.
 func (b Book) Begin() (Secret, amqp.Raw) {
 	secret := Secret(rand.Text())
 	fields := amqp.List{string(secret.ticket())}
 	for _, s := range b.ended {
 		fields = append(fields, string(s))
 	}
-	return secret, amqp.AppendValue(nil, amqp.Map{{Key: property, Value: fields}})
+	properties := amqp.Map{{Key: property, Value: fields}}
+	if slices.Contains(b.ended, b.refused) {
+		properties = append(properties, amqp.Map{{Key: refusedProperty, Value: true}}...)
+	}
+	return secret, amqp.AppendValue(nil, properties)
 }
 
 // Ended returns the book after the connection with a secret has ended.
 func (b Book) Ended(s Secret) Book {
-	return Book{append([]Secret{s}, b.ended[:min(len(b.ended), maxPredecessors-1)]...)}
+	b.ended = append([]Secret{s}, b.ended[:min(len(b.ended), maxPredecessors-1)]...)
+	return b
 }
+
+// Refused returns the book after the connection with a secret was refused as a duplicate. The refusal
+// is forgotten with that secret, so that a router whose connections are too short to wait still gets a free id.
+func (b Book) Refused(s Secret) Book { return Book{b.ended, s} }
+
+// Admitted returns the book after a connection has got the router's id.
+func (b Book) Admitted() Book { return Book{ended: b.ended} }
 
 // A Statement is what a router has stated about a new connection. The zero value replaces nothing,
 // and nothing replaces it.
 type Statement struct {
 	Ticket       Ticket
 	predecessors []Ticket // the connections whose secrets the router has revealed
+	wasRefused   bool     // the router knows that it is a duplicate; it needs no proof, because it only gives up rights
 }
 
 // Read returns the statement in the properties of an attach, and reports whether there is one.
@@ -79,7 +98,8 @@ func Read(properties amqp.Raw) (s Statement, ok bool) {
 	if !Ticket(ticket).isValid() {
 		return s, false
 	}
-	s.Ticket = Ticket(ticket)
+	refused, _ := queuelink.Lookup(properties, refusedProperty).Value()
+	s.Ticket, s.wasRefused = Ticket(ticket), refused == true
 	for _, field := range fields[1:min(len(fields), 1+maxPredecessors)] {
 		if secret, ok := field.(string); ok && Secret(secret).ticket() != s.Ticket {
 			s.predecessors = append(s.predecessors, Secret(secret).ticket())

@@ -36,6 +36,24 @@ func TestBookRevealsOnlyEndedConnections(t *testing.T) {
 	}
 }
 
+// EDGE 7.1: a router states a refusal as long as it names the refused connection, unless it has been admitted since.
+func TestBookStatesARefusal(t *testing.T) {
+	states := func(b Book) bool {
+		_, properties := b.Begin()
+		return mustRead(t, properties).wasRefused
+	}
+	book := Book{}.Refused("a").Ended("a")
+	if states(Book{}) || states(book.Admitted()) {
+		t.Error("a router that is no duplicate states a refusal")
+	}
+	for i, want := range []bool{true, true, true, false} {
+		if got := states(book); got != want {
+			t.Errorf("after %d more connections, the refusal is stated: %v, want %v", i, got, want)
+		}
+		book = book.Ended("later")
+	}
+}
+
 // A ticket is announced to all routers, so knowing it must give no power.
 func TestTicketIsNoSecret(t *testing.T) {
 	_, properties := Book{}.Begin()
@@ -56,8 +74,8 @@ func TestReadRefusesMalformedTickets(t *testing.T) {
 
 // EDGE 7.6.
 func TestAnnouncement(t *testing.T) {
-	const key = "Me$queues/edge/pa/1500/own,one,two/shops/1"
-	c := &claim{Statement{"own", []Ticket{"one", "two"}}, "shops/1", Assigned, proven, 1500 * time.Millisecond}
+	const key = "Me$queues/edge/par/1500/own,one,two/shops/1"
+	c := &claim{Statement{"own", []Ticket{"one", "two"}, true}, "shops/1", Assigned, proven, 1500 * time.Millisecond}
 	if c.key() != key || !IsAnnouncement(key) || !reflect.DeepEqual(parseKey(key), c) {
 		t.Errorf("the key is %s, and %s is read as %+v", c.key(), key, parseKey(key))
 	}

@@ -199,23 +199,148 @@ func TestLaterProcessDoesNotTakeTheID(t *testing.T) {
 			}
 
 			p.site.Process.Kill()
-			time.Sleep(5 * time.Second)
+			time.Sleep(90*time.Second + 5*time.Second) // the listener's idle time-out, and a new attempt
 			notices.Put(Text("free"))
 			thief.Expect("free")
+			if got := slices.Concat(duplicates(hub), duplicates(twin)); len(got) > 0 {
+				t.Errorf("the only router with the id is reported: %q", got)
+			}
 		})
 	}
+}
+
+// expectServed checks that the replies for a client of an edge router reach it from a hub.
+func expectServed(t *Simulation, site, hub *Router) {
+	t.Helper()
+	replies := site.Connect(t).DynamicReceiver()
+	replies.AcceptAll()
+	hub.Connect(t).Sender(Anonymous, replies.Answer.Source.Address.V).Put(Text("1"), Text("2"))
+	replies.Expect("1", "2")
+}
+
+// EDGE 7.2: with default settings, a refused copy gets neither the id nor a message while the site is briefly away.
+func TestSiteKeepsItsIDThroughAnInterruption(t *testing.T) {
+	t.Parallel()
+	uplink := simnet.Between("shop", "H1")
+	for name, fault := range map[string]func(t *Simulation, site *Router){
+		"reset": func(t *Simulation, _ *Router) { t.Network.Reset(uplink) },
+		"stall": func(t *Simulation, _ *Router) {
+			heal := t.Network.Block(uplink)
+			time.Sleep(7 * time.Second)
+			heal()
+		},
+		"restart": func(_ *Simulation, site *Router) { site.Process.Kill(); Start(site) },
+	} {
+		for phase := range 5 { // of the copy's attempts
+			Simulated(t, fmt.Sprint(name, phase), func(t *Simulation) {
+				first := Interior(t, "H1")
+				second := Interior(t, "H2").Join(first)
+				site, twin := Edge(t, "shop").Join(first), Edge(t, "shop").Join(second)
+				Start(first, second, site)
+				time.Sleep(10 * time.Second)
+				Start(twin)
+				thief := twin.Connect(t).RequestReceiver("notices")
+				time.Sleep(time.Duration(12+2*phase) * time.Second)
+				notices := second.Connect(t).Sender(Anonymous, "notices")
+				notices.Send(Text("early"))
+				fault(t, site)
+				for range 30 {
+					notices.Send(Text("meanwhile"))
+					time.Sleep(time.Second)
+				}
+				expectServed(t, site, second)
+				thief.Check(thief.Unread(), nil)
+
+				twin.Process.Kill()
+				time.Sleep(31 * time.Second)
+				if got := duplicates(second); len(got) > 0 {
+					t.Errorf("a duplicate that has gone is reported: %q", got)
+				}
+			})
+		}
+	}
+}
+
+// EDGE 7.2, 7.3: of two restricted edge routers, the one with the better title has the id, whichever came first.
+// Between equal titles, the refused one is not told where the other is.
+func TestBetterTitleHasTheID(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name, site, other string // the sources of the two groups
+		isEqual           bool
+	}{
+		{"a wildcard and an implied id", "shop*", "guest/*", false},
+		{"a listed id and a wildcard", "shop", "shop*", false},
+		{"two wildcards", "shop*", "sho*", true},
+	} {
+		for _, atSecond := range []bool{false, true} {
+			Simulated(t, fmt.Sprint(tt.name, ", at two hubs: ", atSecond), func(t *Simulation) {
+				first := Interior(t, "H1", VhostPolicy)
+				second := Interior(t, "H2", VhostPolicy).Join(first)
+				hub := map[bool]*Router{false: first, true: second}[atSecond]
+				site, other := Edge(t, "shop"), Edge(t, "shop")
+				site.ConnectTo(first.Group("sites", "edge", BothLists("s", tt.site+", sales")))
+				other.ConnectTo(hub.Group("guests", "edge", BothLists("s", tt.other)))
+				Start(first, second)
+				AwaitMesh(first, second)
+				order := map[bool][]*Router{false: {other, site}, true: {site, other}}[tt.isEqual]
+				for _, r := range order {
+					Start(r)
+					time.Sleep(12 * time.Second)
+				}
+				sales := first.Connect(t).Receiver("sales")
+				sales.AcceptAll()
+				for range 2 {
+					site.Connect(t).Sender(Named, "sales").Put(Text("sale"))
+					sales.Expect("sale")
+					t.Network.Reset(simnet.Between("shop", "H1"))
+					time.Sleep(time.Minute)
+				}
+				if got := fmt.Sprint(duplicates(other)); tt.isEqual && !strings.Contains(got, "the one that was first keeps it") {
+					t.Errorf("the refused router reports %s", got)
+				}
+			})
+		}
+	}
+}
+
+// keepAlive sends only empty frames on a connection for some seconds.
+func keepAlive(c *Conn, seconds int) {
+	for range seconds {
+		time.Sleep(time.Second)
+		c.Socket.Write([]byte{0, 0, 0, 8, 2, 0, 0, 0})
+	}
+}
+
+// EDGE 7.2: whatever keeps a holder from expiring also proves it.
+func TestContestEndsIfTheHolderSendsOnlyEmptyFrames(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "", func(t *Simulation) {
+		hub := Interior(t, "H1")
+		port := hub.Listen(Attributes{"role": "edge"})
+		Start(hub)
+		holder := claimShop(t, port, amqp.List{ticket})
+		keepAlive(holder, 1)
+		claimShop(t, port, amqp.List{"BBBBBBBBBBBBBBBA"})
+		keepAlive(holder, 10)
+		if len(duplicates(hub)) == 0 {
+			t.Error("the later claim still waits")
+		}
+	})
 }
 
 const ticket = "AAAAAAAAAAAAAAAA"
 
 // claimShop attaches the downlink of the edge router "shop" from a scripted peer. statement may be nil.
-func claimShop(t *Simulation, port int, statement any) {
+func claimShop(t *Simulation, port int, statement any) *Conn {
 	a := &amqp.Attach{Role: amqp.RoleReceiver, Target: &amqp.Target{},
 		Source: &amqp.Source{Address: amqp.Some("shop"), Capabilities: amqp.AppendSymbol(nil, "qd.router-edge-downlink")}}
 	if statement != nil {
 		a.Properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("qd.succession"), Value: statement}})
 	}
-	DialAs(t, port, "shop").Session().SendAttach("shop", a)
+	c := DialAs(t, port, "shop")
+	c.Session().SendAttach("shop", a)
+	return c
 }
 
 // EDGE 7.3: a restricted edge router without a login can neither take an assigned id during a pause of its site, nor occupy it beforehand.
@@ -250,10 +375,7 @@ func TestImpliedIDYieldsToAssignedID(t *testing.T) {
 				time.Sleep(7 * time.Second)
 				heal()
 			}
-			replies := p.site.Connect(t).DynamicReceiver()
-			replies.AcceptAll()
-			hub.Connect(t).Sender(Anonymous, replies.Answer.Source.Address.V).Put(Text("1"), Text("2"))
-			replies.Expect("1", "2")
+			expectServed(t, p.site, hub)
 			p.expectUplinkKept()
 		})
 	}
