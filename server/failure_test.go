@@ -173,3 +173,20 @@ func TestWrongListenerWithADispatchPeer(t *testing.T) {
 	}
 	r.awaitLog("blocked=no reason=" + forbidden.Error())
 }
+
+// EDGE 7.3: an edge router that is refused its id gives that as the reason why it is not ready.
+func TestDuplicateEdgeRouterSaysWhyItIsNotReady(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the refusal takes seconds")
+	}
+	t.Parallel()
+	hub := start(t, section("router", "mode: interior", "id: A")+section("listener", "host: 127.0.0.1", "port: 0", "name: l", "role: edge"))
+	eventually(t, "A listens", func() bool { return hub.Addr("l") != nil })
+	conf := section("router", "mode: edge", "id: shop") + section("connector", "host: 127.0.0.1", "port: "+port(hub.Addr("l")), "role: edge")
+	first := start(t, conf)
+	eventually(t, "the first router is ready", func() bool { return len(first.notReadyReasons()) == 0 })
+	later := start(t, conf)
+	eventually(t, "the later router names the duplicate", func() bool {
+		return strings.Contains(strings.Join(later.notReadyReasons(), "; "), "two edge routers have the id shop")
+	})
+}
