@@ -166,6 +166,13 @@ func (l *List) HasLiteral(text, user string) bool {
 	})
 }
 
+// HasBareWildcard reports whether an item consists only of wildcards and separators. It scans the list.
+func (l *List) HasBareWildcard() bool {
+	return l != nil && slices.ContainsFunc(l.items, func(item string) bool {
+		return strings.ContainsAny(item, "*#") && strings.Trim(item, "*#./") == ""
+	})
+}
+
 // HasSubscription reports whether a name matches an item that is meant for declared subscriptions: one with "::", or one for all addresses.
 func (l *List) HasSubscription(name, user string) bool {
 	return l != nil && l.explicit != nil && l.explicit.match(name, user)

@@ -80,8 +80,8 @@ func (who Principal) CheckID() *amqp.Error {
 // broker under the id for another user or group, forgetRival is the command that removes that broker.
 // ClaimID returns either a refusal, or the indexes of the holders to disconnect with [ErrIDTaken].
 //
-// Between different users or groups, the better title has the id. An id that only the role implies
-// for both stays with the router that had it first.
+// Between different users or groups, the better title has the id. Between equal titles, an id that
+// only the role implies for either stays with the router that had it first.
 func (who Principal) ClaimID(id string, holders []Principal, forgetRival string) (displaced []int, refusal *amqp.Error) {
 	title := who.TitleTo(id)
 	for i, holder := range holders {
@@ -89,7 +89,7 @@ func (who Principal) ClaimID(id string, holders []Principal, forgetRival string)
 		case who.Trust == holder.Trust:
 		case order > 0:
 			displaced = append(displaced, i)
-		case order < 0, title == succession.Implied:
+		case order < 0, title == succession.Unnamed && (who.HasImpliedID(id) || holder.HasImpliedID(id)):
 			return nil, ErrIDTaken(id)
 		}
 	}
@@ -113,8 +113,8 @@ func (who Principal) TitleTo(id string) succession.Title {
 	switch {
 	case who.Trust.sponsor == "", who.HasLoggedIn && id == who.User, who.Rights.Sources.HasLiteral(id, who.User):
 		return succession.Assigned
-	case who.HasImpliedID(id):
-		return succession.Implied
+	case who.HasImpliedID(id), who.Rights.Sources.HasBareWildcard(): // "*" says nothing about this id
+		return succession.Unnamed
 	}
 	return succession.Allowed
 }

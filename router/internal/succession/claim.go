@@ -25,14 +25,14 @@ type Title byte
 
 // The titles.
 const (
-	Implied  Title = 'i' // only the role allows the id
-	Allowed  Title = 'o' // a wildcard among the sources allows it
+	Unnamed  Title = 'i' // only the role, or a bare wildcard among the sources, allows the id
+	Allowed  Title = 'o' // a prefix or pattern among the sources allows it
 	Assigned Title = 'a' // policy names the id, or does not restrict the edge router
 )
 
 // Compare orders titles from the least to the best. An edge router yields its id to one with a better title.
 func (t Title) Compare(other Title) int {
-	order := []Title{Implied, Allowed, Assigned}
+	order := []Title{Unnamed, Allowed, Assigned}
 	return cmp.Compare(slices.Index(order, t), slices.Index(order, other))
 }
 

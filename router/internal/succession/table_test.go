@@ -38,7 +38,7 @@ func TestCrowdedID(t *testing.T) {
 		want            string
 	}{
 		{"one more", false, Allowed, nil, "turned away"},
-		{"a lesser title", false, Implied, nil, "displaced"},
+		{"a lesser title", false, Unnamed, nil, "displaced"},
 		{"a better title", false, Assigned, nil, "admitted"},
 		{"the holder's successor", false, Allowed, []Ticket{"holder"}, "admitted"},
 		{"a restarted site among refused routers", true, Allowed, nil, "waits"},
