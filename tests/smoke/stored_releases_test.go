@@ -250,6 +250,7 @@ func TestStoredDataOfEachReleaseOpensWhole(t *testing.T) {
 		{3, stopped}, {3, killed}, {3, cluster},
 		{4, stopped}, {4, killed}, {4, cluster},
 		{5, stopped}, {5, killed}, {5, cluster},
+		{6, stopped}, {6, killed}, {6, cluster}, // from the commit that added them, which has introduced version 6 of the store
 	}
 	for _, f := range fixtures {
 		// The simulated network lets the members listen on the ports that their Raft logs name.
