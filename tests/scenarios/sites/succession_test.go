@@ -339,7 +339,8 @@ func claimShop(t *Simulation, port int, statement any) *Conn {
 		a.Properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("qd.succession"), Value: statement}})
 	}
 	c := DialAs(t, port, "shop")
-	c.Session().SendAttach("shop", a)
+	s := c.Session()
+	c.Do(func() { s.SendAttach("shop", a) })
 	return c
 }
 
