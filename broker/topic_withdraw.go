@@ -17,15 +17,20 @@ func (s *subscription) forwardsValues() bool {
 	return s != nil && s.n.q.Definition.Forward.To != "" && s.n.role == queue.Live && s.topic.node != nil && s.topic.node.q.Definition.Topic.Retain
 }
 
-// expireValue removes an expired message from a subscription that forwards values. The target may have
-// an older value of its key, which would otherwise stay for ever. m has its payload.
-func (s *subscription) expireValue(k *core, seq queue.Seq, m *queue.Message) {
-	n := s.n
-	isNewest := !n.q.Leaving(seq) && payload.HasValue(m.Payload, n.q.Definition.LastValueKey)
-	n.discardWithoutAddress(k, seq, m, causeExpired)
-	if isNewest {
+// expireValue replaces an expired value in a subscription that forwards values by a deletion. The target may have
+// an older value of its key, which would otherwise stay for ever. It reports false if m has no key. m has its payload.
+func (s *subscription) expireValue(k *core, seq queue.Seq, m *queue.Message) (isValue bool) {
+	switch n := s.n; {
+	case !payload.HasValue(m.Payload, n.q.Definition.LastValueKey):
+		return false
+	case n.q.Leaving(seq): // a newer value has replaced it
+	case n.q.HasUnscanned(): // the deletion could replace a newer value that is not yet known to have this key
+		n.q.Release(seq, nil, false)
+	default:
+		n.discardWithoutAddress(k, seq, m, causeExpired)
 		s.placeDeletion(k, k.batchFor(n, true), m)
 	}
+	return true
 }
 
 // purgeValue removes the retained value m, and deletes its key at the targets of the subscriptions

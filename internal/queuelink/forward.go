@@ -29,6 +29,19 @@ func ParseForward(properties amqp.Raw) (origin uint64, ok bool) {
 	return origin, ok
 }
 
+const propertySourceTime amqp.Symbol = "qd.source-time"
+
+// WithSourceTime adds the time of a source's broker, in Unix milliseconds, to the attach of its link (QUEUE 14.7).
+func WithSourceTime(properties amqp.Raw, now int64) amqp.Raw {
+	return withProperty(properties, propertySourceTime, now)
+}
+
+// ParseSourceTime reads the property of [WithSourceTime].
+func ParseSourceTime(properties amqp.Raw) (now int64, ok bool) {
+	now, ok = property(properties, propertySourceTime).(int64)
+	return now, ok
+}
+
 // ErrForwards returns the refusal of a consumer whose queue forwards at each of its shards.
 func ErrForwards(queue string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(

@@ -104,9 +104,9 @@ func StateTTL(m *queue.Message, now int64) {
 	m.Size = uint32(len(m.Payload))
 }
 
-// FollowTTL makes a forwarded message that has just arrived expire by its ttl, if its absolute-expiry-time is so much
-// earlier that the clocks must differ. A smaller difference may be the time that the message was on its way.
-func FollowTTL(m *queue.Message) {
+// FollowTTL makes a forwarded message that has just arrived expire by its ttl, if the clocks are known to differ, or its
+// absolute-expiry-time is so much earlier that they must. A smaller difference may be the time that the message was on its way.
+func FollowTTL(m *queue.Message, clocksDiffer bool) {
 	if m.Expires == 0 {
 		return
 	}
@@ -115,7 +115,7 @@ func FollowTTL(m *queue.Message) {
 	if !hasTTL {
 		return
 	}
-	if m.Arrived+ttl-m.Expires > queuelink.LongestTransit.Milliseconds() {
+	if clocksDiffer || m.Arrived+ttl-m.Expires > queuelink.LongestTransit.Milliseconds() {
 		m.Expires = m.Arrived + ttl
 	}
 	m.SetExpiry(m.Expires, true)

@@ -254,7 +254,7 @@ func TestSlowUplinkRevivesNoMessage(t *testing.T) {
 // QUEUE 14.7: the sender shares its site's wrong clock.
 func TestForwardedMessageKeepsItsTimeToLive(t *testing.T) {
 	t.Parallel()
-	for _, wrongBy := range []time.Duration{0, -2 * time.Hour, 2 * time.Hour} {
+	for _, wrongBy := range []time.Duration{0, -20 * time.Second, -2 * time.Hour, 2 * time.Hour} {
 		for _, hasTTL := range []bool{false, true} {
 			Simulated(t, fmt.Sprint("wrong by ", wrongBy, ", ttl ", hasTTL), func(t *Simulation) {
 				hub := Interior(t, "hub", StoreSection(t), QueueSection("sales"))

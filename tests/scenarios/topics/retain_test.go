@@ -385,3 +385,16 @@ func TestSiteThatStartsToRetainGetsTheValues(t *testing.T) {
 		shop.Agent(t).Await("topic", "shop.prices", Attributes{"retainedCount": 2})
 	})
 }
+
+func TestMessageWithoutAKeyExpiresAsInAnySubscription(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), retaining("topic", "prices", Attributes{"defaultTtl": 60_000, "expiryAddress": "expired"}),
+			Forwarding("subscription", "prices::shop", "shop.prices"), QueueSection("expired"))
+		Start(r)
+		r.Publish("prices", "notice")
+		quote(r, "prices", "a1")
+		time.Sleep(2 * time.Minute)
+		r.Connect(t).Receiver("expired").ExpectOnly("notice")
+	})
+}
