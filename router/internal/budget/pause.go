@@ -50,8 +50,8 @@ func (p Path) mayPause() bool {
 // pausesEarly reports whether a large backlog suffices for a pause, because the pause replaces the window.
 func (p Path) pausesEarly() bool {
 	switch p.Shortage {
-	case NoOutcomes:
-		return p.IsCovered
+	case NoOutcomes: // once the queue has stopped, the window takes over, because a long pause fails a client's write
+		return p.IsCovered && !p.HasStopped
 	case StreamBacklog: // the senders of the client's own messages may be waiting for credit that the pause would hide
 		return p.IsCovered && !p.Client.HasQueuedDeliveries
 	}

@@ -36,6 +36,7 @@ func TestWindowOrPause(t *testing.T) {
 		"unsettled to a queue":                               {Path{Shortage: queue, HasUnsettled: true}, false, Full},
 
 		"stopped queue":                   {Path{Shortage: queue, HasPresettled: true, HasStopped: true}, false, Full},
+		"queue that stops during a pause": {Path{Shortage: queue, HasPresettled: true, HasStopped: true, IsCovered: true}, false, Full},
 		"stopped queue, an idle receiver": {Path{Shortage: queue, HasPresettled: true, HasStopped: true, HasReceiver: true}, false, never},
 		"stopped queue, unsettled":        {Path{Shortage: queue, HasUnsettled: true, HasStopped: true}, false, never},
 	} {
