@@ -61,8 +61,8 @@ func (p *path) describe(now int64) budget.Path {
 	if p.queue != nil {
 		lc := p.in.conn.lock()
 		defer lc.unlock()
-		d.Shortage, d.HasStopped = budget.NoOutcomes, !p.queue.isMoving(now)
-		if d.HasStopped && d.HasPresettled {
+		d.Shortage, d.HasStopped, d.IsWindowClosed = budget.NoOutcomes, !p.queue.isMoving(now), p.in.sess.streams.keepsTooMuch
+		if d.HasStopped && d.IsWindowClosed {
 			lc.forEachLink(func(l *link) { d.HasReceiver = d.HasReceiver || l.out != nil })
 		}
 		return d

@@ -125,6 +125,9 @@ func (r *run) addReader(reader *history.Reader, count int, s *stage, prepare pre
 	for i := range count {
 		a := r.addApp(fmt.Sprintf("%s-consumer%d%s", reader.Name, i, reader.Colour), s, func(a *app) {
 			c := a.chooseConsumption()
+			if reader.Of.Bulk && r.hasLittleMemory { // a prefetch beyond messageMemory is an overload, in which a router may refuse messages
+				c.prefetch = min(c.prefetch, 10)
+			}
 			for emptied := false; !emptied; a.think(5 * time.Second) {
 				for !a.try(func(s *Session) {
 					if prepare != nil {

@@ -27,8 +27,9 @@ type Path struct {
 	HasPresettled bool // some of the bytes belong to a presettled message
 	HasUnsettled  bool // the client will learn of the loss of some of the bytes, from an outcome or a commit
 
-	IsCovered   bool // KeepsWindowOpen is true for all of the session's messages in this read
-	HasReceiver bool // the client has a link on which it can receive; needed only if HasStopped
+	IsCovered      bool // KeepsWindowOpen is true for all of the session's messages in this read
+	IsWindowClosed bool // the session's window is closed for the messages that wait for its queues
+	HasReceiver    bool // the client has a link on which it can receive; needed only if IsWindowClosed and HasStopped
 }
 
 // KeepsWindowOpen reports whether the bytes are left to a pause, and so do not let their session's window close.
@@ -41,17 +42,17 @@ func (p Path) Pauses(f Fill) bool {
 
 // mayPause reports whether a full path pauses the client.
 func (p Path) mayPause() bool {
-	// Presettled messages would be dropped, whichever client has used the memory, so they wait even for a queue that has
-	// stopped. No timeout ends that pause, so the queue must be unable to wait for this client.
-	outwaitsStop := p.Shortage == NoOutcomes && p.HasPresettled && !p.HasReceiver
+	// The presettled messages that were in flight when the window closed would be dropped, so they wait even for a queue
+	// that has stopped. No timeout ends that pause, so the queue must be unable to wait for this client.
+	outwaitsStop := p.Shortage == NoOutcomes && p.HasPresettled && p.IsWindowClosed && !p.HasReceiver
 	return (!p.HasStopped || outwaitsStop) && p.Client.AllowsPause(p.Shortage)
 }
 
 // pausesEarly reports whether a large backlog suffices for a pause, because the pause replaces the window.
 func (p Path) pausesEarly() bool {
 	switch p.Shortage {
-	case NoOutcomes: // once the queue has stopped, the window takes over, because a long pause fails a client's write
-		return p.IsCovered && !p.HasStopped
+	case NoOutcomes:
+		return p.IsCovered
 	case StreamBacklog: // the senders of the client's own messages may be waiting for credit that the pause would hide
 		return p.IsCovered && !p.Client.HasQueuedDeliveries
 	}

@@ -22,6 +22,7 @@ func TestWindowOrPause(t *testing.T) {
 		"presettled stream of a client that is behind":     {Path{Shortage: stream, HasPresettled: true, IsCovered: true, Client: behind}, true, Full},
 		"presettled stream of a client that is far behind": {Path{Shortage: stream, HasPresettled: true, IsCovered: true, Client: farBehind}, false, never},
 		"presettled stream to a stopped link":              {Path{Shortage: stream, HasPresettled: true, IsCovered: true, HasStopped: true}, false, never},
+		"the same, after the window has closed":            {Path{Shortage: stream, HasPresettled: true, HasStopped: true, IsWindowClosed: true}, false, never},
 		"unsettled stream":                                 {Path{Shortage: stream, HasUnsettled: true}, false, Full},
 
 		"whole message beside covered streams":         {Path{Shortage: whole, HasPresettled: true, IsCovered: true}, true, Full},
@@ -35,10 +36,10 @@ func TestWindowOrPause(t *testing.T) {
 		"presettled and unsettled to a queue":                {Path{Shortage: queue, HasPresettled: true, HasUnsettled: true}, false, Full},
 		"unsettled to a queue":                               {Path{Shortage: queue, HasUnsettled: true}, false, Full},
 
-		"stopped queue":                   {Path{Shortage: queue, HasPresettled: true, HasStopped: true}, false, Full},
-		"queue that stops during a pause": {Path{Shortage: queue, HasPresettled: true, HasStopped: true, IsCovered: true}, false, Full},
-		"stopped queue, an idle receiver": {Path{Shortage: queue, HasPresettled: true, HasStopped: true, HasReceiver: true}, false, never},
-		"stopped queue, unsettled":        {Path{Shortage: queue, HasUnsettled: true, HasStopped: true}, false, never},
+		"stopped queue, open window":                     {Path{Shortage: queue, HasPresettled: true, HasStopped: true}, false, never},
+		"stopped queue, closed window":                   {Path{Shortage: queue, HasPresettled: true, HasStopped: true, IsWindowClosed: true}, false, Full},
+		"stopped queue, closed window, an idle receiver": {Path{Shortage: queue, HasPresettled: true, HasStopped: true, IsWindowClosed: true, HasReceiver: true}, false, never},
+		"stopped queue, closed window, unsettled":        {Path{Shortage: queue, HasUnsettled: true, HasStopped: true, IsWindowClosed: true}, false, never},
 	} {
 		if got := c.path.KeepsWindowOpen(); got != c.staysOpen {
 			t.Errorf("%s: KeepsWindowOpen is %v", name, got)
