@@ -208,7 +208,7 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 			refusal = n.enqueue(k, a)
 		}
 		if a.verdict.Waits() || isWait(refusal) {
-			p.charge(k, a, size)
+			p.charge(k, a, int64(a.m.Size)+parkOverhead) // a topic with retained values may have shortened the message
 			return false, refusal
 		}
 	}
