@@ -118,6 +118,8 @@ func checkEntity(e *Entity) []error {
 			return []error{&AttrError{Type: e.Type, Attr: "maxConnections", Kind: "CError",
 				Msg: "Configuration: maxConnections must be >= 0"}}
 		}
+	case "roster":
+		return checkRosterSection(e)
 	case "tracing":
 		return checkTracing(e)
 	case "sslProfile":

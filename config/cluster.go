@@ -54,6 +54,8 @@ func (l *loader) checkClusters(entities []*Entity, faulty map[string]bool) {
 			brokers[e.Str("name")] = e
 		case "sslProfile":
 			profiles[e.Str("name")] = true
+		case "roster":
+			profiles[HubsProfile] = e.Has("keyFile") && !isSiteSection(e)
 		}
 	}
 	for _, e := range entities {

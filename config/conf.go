@@ -58,6 +58,17 @@ func readConf(text string) *confReader {
 	return r
 }
 
+// LinesOf returns the first and the last line of the first section of that name in a valid text of the conf format.
+// Lines count from 1, and both are 0 if there is no such section.
+func LinesOf(text, name string) (first, last int) {
+	for _, s := range readConf(text).sections {
+		if s.name == name {
+			return s.line, max(s.line, s.end)
+		}
+	}
+	return 0, 0
+}
+
 // currentSection is the section being read, or nil.
 func (r *confReader) currentSection() *section {
 	if len(r.sections) == 0 {
@@ -197,6 +208,7 @@ func (r *confReader) readSection(name string) {
 		line := stripComment(full)
 		switch {
 		case line == "}":
+			s.end = r.next
 			return
 		case endsWithBrace(line) && sectionLine.MatchString(line):
 			r.errorf(r.next, "", `section inside of section %q of line %d, which has no closing "}": %s`, name, s.line, full)

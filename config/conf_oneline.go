@@ -62,7 +62,7 @@ func (r *confReader) readOneLineItem(s *section, item string) {
 		return
 	}
 	key := camelCase(keyOf(item))
-	if t := typeBySection(s.name); t != nil && !inlineMapLine.MatchString(item) {
+	if t := anyTypeBySection(s.name); t != nil && !inlineMapLine.MatchString(item) {
 		_, value, _ := strings.Cut(item, ":")
 		for _, m := range laterAttribute.FindAllStringSubmatch(strings.TrimSpace(value), -1) {
 			if later := camelCase(m[2]); t.Lookup(later) != nil {

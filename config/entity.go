@@ -21,6 +21,7 @@ type Entity struct {
 	origins    map[string]passwordOrigin // by attribute, of the passwords that are not as written
 	unexpanded map[string]any            // see Unexpanded
 	shared     bool                      // see IsShared
+	ofRoster   bool                      // see IsOfRoster
 }
 
 // Str returns the value of a string attribute, or "".

@@ -54,7 +54,7 @@ func Identity(e *Entity, counter func() int64) (identity, name string) {
 		return "self", "self"
 	case "policy":
 		return "policy/None", "policy/None" // as in 1.19
-	case "tracing", "sharedConfiguration":
+	case "tracing", "sharedConfiguration", "roster":
 		return short, short
 	case "router":
 		identity = short + "/" + e.Str("id")

@@ -10,6 +10,7 @@ var listSeparators = map[string]string{
 	"saslMechanisms": " ", "protocols": " ", "issuerAliases": " ", "ciphers": ":", "audience": ",",
 	"members": ",", "failoverUrls": ",", "alternateUrls": ",", "messageLoggingComponents": ",", "enable": ",", "aliases": ",", "bridgeRouter": ",",
 	"from": ",", attrRouters: ",", "managers": ", ", "allowedOrigins": ",",
+	attrForEach: ",", "hubs": ",", "hubKey": ",", "addresses": ",", "key": ",", "sends": ",", "receives": ",",
 }
 
 // toText converts the value of a string attribute. If the attribute is a list of items, it also accepts a YAML or JSON list, and

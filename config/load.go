@@ -38,7 +38,12 @@ func LoadWith(path string, options Options) (*Config, error) {
 // Parse checks the contents of a configuration file called name, like Load but
 // without reading any other file.
 func Parse(name string, format Format, data []byte) (*Config, error) {
-	l := &loader{config: &Config{Path: name}}
+	return ParseWith(name, format, data, Options{})
+}
+
+// ParseWith is like Parse, with options.
+func ParseWith(name string, format Format, data []byte, options Options) (*Config, error) {
+	l := &loader{config: &Config{Path: name, Options: options}}
 	l.parse(name, format, data)
 	return l.finish()
 }
@@ -268,7 +273,7 @@ func unknownSection(file string, s *section) *Problem {
 	}
 	p.Text = fmt.Sprintf("No such entity type '%s'", LongName(s.name)) // CFG B17
 	p.Plain = "unknown section"
-	if s.name == versionType.Name {
+	if s.name == versionType.Name || isRosterSection(s) {
 		p.Plain += "; if this is a shared file, check it with: qdrouterd --check -c ROUTER.conf --shared FILE"
 	}
 	var known []string
@@ -301,7 +306,7 @@ func addDefaultEntities(entities []*Entity, faulty map[string]bool) []*Entity {
 func (l *loader) parse(file string, format Format, data []byte) {
 	l.config.own = &ownFile{format: format, data: data}
 	entities, faulty := l.readEntities(file, format, data)
-	entities = addDefaultEntities(entities, faulty)
+	entities = l.addRosterEntities(addDefaultEntities(entities, faulty), faulty)
 	if l.config.Shared != nil {
 		entities = l.mergeShared(entities, faulty)
 	} else if slices.ContainsFunc(entities, func(e *Entity) bool { return e.Type.Name == "sharedConfiguration" }) {
@@ -356,6 +361,9 @@ func (l *loader) addVhost(vhosts *Vhosts, e *Entity) {
 	if err == nil {
 		err = vhosts.Add(e)
 	}
+	if err == nil && e.shared {
+		l.addProblems(e, e.Given, checkSharedVhost(e))
+	}
 	if err != nil {
 		l.addProblems(e, nil, &AttrError{Type: e.Type, Kind: "PolicyError", Msg: err.Error()})
 	}
@@ -391,7 +399,7 @@ func (l *loader) checkAcrossEntities(entities []*Entity, faulty map[string]bool)
 		case "sslProfile":
 			l.addProblems(e, e.Given, checkRevocationLists(e, entities))
 		case "sharedConfiguration":
-			if router != nil {
+			if router != nil && !e.ofRoster {
 				l.addProblems(e, e.Given, checkSharedConfiguration(router, e))
 			}
 		case "authServicePlugin", "tracing", "tokenIssuer":

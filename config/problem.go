@@ -46,10 +46,8 @@ func (p *Problem) Error() string {
 	text := p.Plain
 	if text == "" {
 		text = p.Text
-		if t := typeBySection(p.Section); t != nil {
+		if t := anyTypeBySection(p.Section); t != nil {
 			text = strings.TrimPrefix(text, t.LongName+": ")
-		} else if p.Section == versionType.Name {
-			text = strings.TrimPrefix(text, versionType.LongName+": ")
 		}
 	}
 	b.WriteString(text)

@@ -10,7 +10,7 @@ var sharedTypes = []EntityType{
 		Singleton:   true,
 		New:         true,
 		Section:     true,
-		Description: "adds the addresses, link routes, autolinks, queues, topics, subscriptions and templates of the network's shared file to this router's own. Set either file or from. The router needs an id",
+		Description: "adds the addresses, link routes, autolinks, queues, topics, subscriptions and templates of the network's shared file to this router's own. Set either file or from. The router needs an id. A site has no such section, and a hub needs none",
 		Attributes: []Attribute{
 			{Name: "file", Type: Path, Create: true,
 				Description: "path of the shared file, which is read at the start and at each reload. An interior router also serves it to the routers that name it in from"},
@@ -19,9 +19,3 @@ var sharedTypes = []EntityType{
 		},
 	},
 }
-
-// versionType describes the section that numbers a shared file. It is not a management entity.
-var versionType = func() *EntityType {
-	attributes := []Attribute{{Name: "serial", Type: Integer, Required: true}}
-	return &EntityType{Name: "version", LongName: LongName("version"), Attributes: attributes, all: attributes}
-}()

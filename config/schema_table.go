@@ -5,7 +5,7 @@ import "slices"
 // schemaTable lists all entity types in schema order. Each entry has only the type's own operations; resolveTypes adds the
 // inherited operations, the bases and the long name.
 var schemaTable = slices.Concat(
-	baseTypes, routerTypes, transportTypes, logTypes, routingTypes, runtimeTypes, consoleTypes, policyTypes, auxiliaryTypes,
+	baseTypes, routerTypes, rosterTypes, transportTypes, logTypes, routingTypes, runtimeTypes, consoleTypes, policyTypes, auxiliaryTypes,
 	brokerTypes, clusterTypes, queueTypes, replicationTypes, templateTypes, topicTypes, directoryTypes, tracingTypes, tokenTypes, problemTypes,
 	sharedTypes)
 
@@ -40,7 +40,7 @@ var baseTypes = []EntityType{
 		HeldBy:      HeldByConfig,
 		Singleton:   true,
 		Operations:  []string{"GET-SCHEMA", "GET-JSON-SCHEMA", "GET-LOG", "PROFILE"},
-		Unannounced: []string{"GET-CONFIGURATION"},
+		Unannounced: []string{"GET-CONFIGURATION", "GET-ROSTER", "GET-METRICS", "PLAN-SHARED", "APPLY-SHARED"},
 		Description: "the router's management agent",
 	},
 	{

@@ -168,7 +168,7 @@ func TestSections(t *testing.T) {
 		}
 	}
 	slices.Sort(names)
-	want := strings.Fields("address authServicePlugin autoLink binding broker brokerCluster connector console exchange linkRoute listener log policy queue queueTemplate replicationBridge replicationSource router sharedConfiguration sslProfile subscription tokenIssuer topic topicTemplate tracing vhost")
+	want := strings.Fields("address authServicePlugin autoLink binding broker brokerCluster connector console exchange linkRoute listener log policy queue queueTemplate replicationBridge replicationSource roster router sharedConfiguration sslProfile subscription tokenIssuer topic topicTemplate tracing vhost")
 	if !slices.Equal(names, want) {
 		t.Errorf("sections = %v, want %v", names, want)
 	}

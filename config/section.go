@@ -9,6 +9,7 @@ import (
 type section struct {
 	name   string
 	line   int
+	end    int // the last line of a section of several lines in the conf format
 	attrs  []attr
 	broken map[string]bool // attributes that could not be parsed; their errors are already recorded
 

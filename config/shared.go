@@ -6,22 +6,52 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	"qdrouter/internal/files/textfile"
 )
 
-// MaxSharedSize is the size limit of a shared file, in bytes.
-const MaxSharedSize = 1 << 20
+// MaxSharedSize is the size limit of a shared file, in bytes. A roster of 10,000 sites takes a quarter of it.
+const MaxSharedSize = 4 << 20
+
+// MaxSerial is the highest serial that a hub gives to a text. It leaves room above any date or time.
+const MaxSerial = 1e15
 
 // A SharedText is one version of the network's shared file (CFG 2.8). It is immutable.
 type SharedText struct {
 	Name   string // the file's name, which selects the format and locates errors
 	Data   []byte
 	Serial int64
-	Digest string // a hash that is equal for texts that differ at most in encoding and line ends
+	Digest string // a hash of Data that is equal for texts that differ at most in encoding and line ends
 
-	version *Entity
+	// Retired lists the sites whose retirement an operator has confirmed, oldest first.
+	Retired []Retirement
+
+	version *Entity // nil if a hub has numbered the text
+
+	parse sync.Once
+	body  *sharedBody
+}
+
+// A Retirement is the consent to delete what forEach had made for a site, with its messages, and to forget
+// the site's broker. It is stored and sent with the shared text.
+type Retirement struct {
+	Site  string   `json:"site"`
+	Names []string `json:"names,omitempty"` // of queues, topics and subscriptions
+}
+
+// RetiredNames returns the names of the queues, topics and subscriptions of the retired sites. t may be nil.
+func (t *SharedText) RetiredNames() map[string]bool {
+	names := map[string]bool{}
+	if t != nil {
+		for _, r := range t.Retired {
+			for _, name := range r.Names {
+				names[name] = true
+			}
+		}
+	}
+	return names
 }
 
 // ReadShared reads the shared file at path. The error is a *FileError or a *LoadError.
@@ -36,20 +66,63 @@ func ReadShared(path string) (*SharedText, error) {
 // ParseShared checks the size, the syntax and the version section of a shared file. The other
 // sections are checked by [SharedText.Check] and [Config.WithShared]. The error is a *LoadError.
 func ParseShared(name string, data []byte) (*SharedText, error) {
+	return ParseNumbered(name, data, 0, nil)
+}
+
+// ParseNumbered is ParseShared for a text that may lack a version section, because a hub has given it this serial.
+func ParseNumbered(name string, data []byte, serial int64, retired []Retirement) (*SharedText, error) {
 	l := &loader{config: &Config{Path: name}}
-	t := &SharedText{Name: name, Data: data}
+	t := &SharedText{Name: name, Data: data, Serial: serial, Retired: retired}
+	var sections []*section
+	complete := false
 	if len(data) > MaxSharedSize {
 		l.addSyntaxErrors(name, &syntaxError{text: fmt.Sprintf("the file has %d bytes, and a shared file may have at most %d", len(data), MaxSharedSize)})
-	} else if sections, complete := l.parseSections(name, FormatOf(name), data); complete {
-		t.version = l.readVersion(name, sections)
+	} else if sections, complete = l.parseSections(name, FormatOf(name), data); complete {
+		t.version = l.readVersion(name, sections, serial == 0)
 	}
 	if _, err := l.finish(); err != nil {
 		return nil, err
 	}
-	t.Serial = t.version.Int("serial")
-	text, _ := textfile.DecodeUnicode(data) // parseSections has decoded it
-	t.Digest = fmt.Sprintf("%.16x", sha256.Sum256([]byte(strings.ReplaceAll(text, "\r\n", "\n"))))
+	if t.version != nil {
+		t.Serial = t.version.Int("serial")
+	}
+	t.parse.Do(func() { t.body = l.readBody(name, sections) })
+	t.Digest = DigestOf(data)
 	return t, nil
+}
+
+// DigestOf returns the [SharedText.Digest] of a valid file.
+func DigestOf(data []byte) string {
+	text, _ := textfile.DecodeUnicode(data)
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(strings.ReplaceAll(text, "\r\n", "\n"))))
+}
+
+// ReadSharedForCheck is ReadShared, except that a file with a roster needs no version section, because
+// qdmanage apply would number it.
+func ReadSharedForCheck(path string) (*SharedText, error) {
+	data, err := readFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if t, err := ParseNumbered(path, data, 1, nil); err != nil || t.Roster() != nil {
+		return t, err
+	}
+	return ParseShared(path, data)
+}
+
+// Reparsed returns the parsed form of a text from a store.
+func (t *SharedText) Reparsed() (*SharedText, error) {
+	return ParseNumbered(t.Name, t.Data, t.Serial, t.Retired)
+}
+
+// HasVersion reports whether a parsed text has a version section. Otherwise a hub has numbered it.
+func (t *SharedText) HasVersion() bool { return t.version != nil }
+
+// Renumbered returns a text without a version section under another serial, and with other retirements.
+func (t *SharedText) Renumbered(serial int64, retired []Retirement) *SharedText {
+	next := &SharedText{Name: t.Name, Data: t.Data, Serial: serial, Digest: t.Digest, Retired: retired}
+	next.parse.Do(func() { next.body = t.parsed() })
+	return next
 }
 
 // CheckSucceeds returns an error unless t is the text in force, or has a higher serial. inForce may be nil.
@@ -60,8 +133,8 @@ func (t *SharedText) CheckSucceeds(inForce *SharedText) error {
 	return t.version.Problem("serial", "", fmt.Sprintf("the file differs from the text in force, so its serial must be above %d", inForce.Serial))
 }
 
-// readVersion returns the only version section, or records a problem.
-func (l *loader) readVersion(file string, sections []*section) (version *Entity) {
+// readVersion returns the only version section, or nil. It records a problem if a required one is missing.
+func (l *loader) readVersion(file string, sections []*section, isRequired bool) (version *Entity) {
 	var first *section
 	for _, s := range sections {
 		if s.name != versionType.Name {
@@ -73,7 +146,7 @@ func (l *loader) readVersion(file string, sections []*section) (version *Entity)
 		}
 		first, version = s, l.entityOf(file, versionType, s)
 	}
-	if first == nil {
+	if first == nil && isRequired {
 		l.addSyntaxErrors(file, &syntaxError{text: "a shared file needs a section such as 'version { serial: 1 }', whose serial rises with each change"})
 	}
 	return version
@@ -82,7 +155,13 @@ func (l *loader) readVersion(file string, sections []*section) (version *Entity)
 // SharedConfiguration returns the sharedConfiguration section, or nil.
 func (c *Config) SharedConfiguration() *Entity { return c.first("sharedConfiguration") }
 
-// SharedSources returns the ids of the routers from which this one fetches the shared file.
+// Follows reports whether the router gets the shared file through the network, and keeps a copy.
+func (c *Config) Follows() bool {
+	e := c.SharedConfiguration()
+	return e != nil && e.Str("file") == ""
+}
+
+// SharedSources returns the ids in the attribute from of the sharedConfiguration section.
 func (c *Config) SharedSources() []string {
 	if e := c.SharedConfiguration(); e != nil {
 		return splitIDs(e.Str("from"))
@@ -137,7 +216,7 @@ func (c *Config) WithShared(t *SharedText) (*Config, error) { return c.merge(t, 
 
 // merge is WithShared, except that each broker in brokerTexts gets its sections from that text, or none for nil.
 func (c *Config) merge(t *SharedText, brokerTexts map[string]*SharedText) (*Config, error) {
-	l := &loader{config: &Config{Path: c.Path, Options: c.Options, Shared: t, brokerTexts: brokerTexts}}
+	l := &loader{config: &Config{Path: c.Path, Options: c.Options, Shared: t, brokerTexts: brokerTexts, provenHubs: c.provenHubs}}
 	switch {
 	case c.own == nil:
 		return l.config, errors.New("a shared file can be merged only with the result of Load or Parse")

@@ -20,31 +20,34 @@ const anyID = "ID"
 func (t *SharedText) Check() ([]Warning, error) {
 	l := &loader{config: &Config{Path: t.Name}}
 	sections := l.readSharedSections(t)
-	l.tryShared(t.Name, slices.DeleteFunc(slices.Clone(sections), func(s *sharedSection) bool { return !s.selects(anyID) }), anyID)
+	l.tryShared(t.Name, t.SectionsAt(anyID), anyID)
 
-	byPattern := map[string][]*sharedSection{}
-	var general []*sharedSection // the sections that may select a router without listing its id, and conflict there
+	byPattern := map[string][]*SharedSection{}
+	var general []*SharedSection // the sections that may select a router without listing its id, and conflict there
 	isIndependent := independentSections(sections)
 	for _, s := range sections {
 		for _, pattern := range s.routers {
 			byPattern[pattern] = append(byPattern[pattern], s)
 		}
-		if (s.routers == nil && !isIndependent[s]) || slices.ContainsFunc(s.routers, func(p string) bool { return strings.Contains(p, "*") }) {
+		if (s.routers == nil && !isIndependent[s]) || slices.ContainsFunc(s.routers, isPattern) {
 			general = append(general, s)
 		}
 	}
 	budget := maxTrialSections
 	for _, pattern := range slices.Sorted(maps.Keys(byPattern)) {
-		id, selected := strings.ReplaceAll(pattern, "*", anyID), byPattern[pattern]
+		id, selected := strings.ReplaceAll(pattern, "*", anyID), byPattern[pattern] // a group's name serves as the id of a member
 		if budget >= 0 {
-			selected = slices.Concat(selected, slices.DeleteFunc(slices.Clone(general), func(s *sharedSection) bool { return !s.selects(id) }))
-			slices.SortStableFunc(selected, func(a, b *sharedSection) int { return cmp.Compare(a.index, b.index) })
-			if budget -= len(general); budget < 0 {
+			ofGroup := byPattern[t.Roster().GroupOf(id)]
+			selected = slices.Concat(selected, ofGroup, slices.DeleteFunc(slices.Clone(general), func(s *SharedSection) bool { return !s.selects(id) }))
+			if budget -= len(general) + len(ofGroup); budget < 0 {
 				l.addLineWarnings(t.Name, lineWarning{line: byPattern[pattern][0].routersLine, text: "The file is too large to try all its sections together for the " +
 					"routers that sort after " + pattern + "; those routers find any conflict themselves"})
 			}
 		}
-		l.tryShared(t.Name, slices.Compact(selected), id)
+		l.tryShared(t.Name, withoutReplaced(selected, id), id)
+	}
+	if t.Roster() != nil {
+		l.checkAgainstRoster(t)
 	}
 	l.problems = withoutRepeats(l.problems, func(p *Problem) Problem { return Problem{Line: p.Line, Attr: p.Attr} })
 	slices.SortStableFunc(l.problems, func(a, b *Problem) int { return cmp.Compare(a.Line, b.Line) })
@@ -55,12 +58,15 @@ func (t *SharedText) Check() ([]Warning, error) {
 // independentSections returns the sections whose name and pattern no other section has. Such an address,
 // link route or autolink needs only one trial. None is independent if one of those uses ${router}, which
 // may turn into any name.
-func independentSections(sections []*sharedSection) map[*sharedSection]bool {
+func independentSections(sections []*SharedSection) map[*SharedSection]bool {
 	scratch, target := &loader{config: &Config{}}, &mergeTarget{}
-	independent, first := map[*sharedSection]bool{}, map[string]*sharedSection{}
+	independent, first := map[*SharedSection]bool{}, map[string]*SharedSection{}
 	for _, s := range sections {
+		if s.Site != "" { // forEach may have made thousands, which all have routers or are tried together
+			continue
+		}
 		entities, variable := scratch.sharedEntities("", s, anyID, map[string]bool{})
-		if independent[s] = true; variable != "" && !s.isOfBroker() {
+		if independent[s] = true; variable != "" && !s.IsOfBroker() {
 			return nil
 		}
 		for _, e := range entities {
@@ -78,7 +84,7 @@ func independentSections(sections []*sharedSection) map[*sharedSection]bool {
 
 // tryShared records the problems of sections at a router with this id, which has every broker that
 // they name. Its brokers store messages and limit nothing, so that they allow any valid queue.
-func (l *loader) tryShared(file string, sections []*sharedSection, id string) {
+func (l *loader) tryShared(file string, sections []*SharedSection, id string) {
 	var entities []*Entity
 	faulty, brokers := map[string]bool{"topic": true}, map[string]bool{} // a subscription's topic may be in a router's own file
 	for _, s := range sections {
@@ -98,8 +104,11 @@ func (l *loader) tryShared(file string, sections []*sharedSection, id string) {
 	}
 	l.assignBrokers(all, faulty)
 	l.checkAcrossEntities(entities, faulty)
-	addressing := newAddressingChecker()
+	addressing, vhosts := newAddressingChecker(), NewVhosts(false)
 	for _, e := range entities {
+		if e.Type.Name == "vhost" {
+			l.addVhost(vhosts, e)
+		}
 		l.keepAddressing(addressing, e)
 	}
 }

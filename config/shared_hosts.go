@@ -12,9 +12,9 @@ import (
 // A NameHosts lists the routers that host each queue, topic and subscription of a shared file.
 type NameHosts struct {
 	// fixed indexes the sections whose names do not use ${router}, by name.
-	fixed map[string][]*sharedSection
+	fixed map[string][]*SharedSection
 	// variable indexes the sections whose names use ${router}, by name with idMark in place of ${router}.
-	variable map[string][]*sharedSection
+	variable map[string][]*SharedSection
 	// subscriptions indexes the subscriptions that do not use ${router}, by topic.
 	subscriptions map[string][]*Entity
 	// targets lists the values of forwardTo, with idMark in place of ${router}.
@@ -26,7 +26,7 @@ const idMark = "ROUTER0ID0MARK"
 
 // NameHosts indexes the queues, topics and subscriptions of t. The index is empty if t is nil.
 func (t *SharedText) NameHosts() NameHosts {
-	h := NameHosts{fixed: map[string][]*sharedSection{}, variable: map[string][]*sharedSection{}, subscriptions: map[string][]*Entity{}}
+	h := NameHosts{fixed: map[string][]*SharedSection{}, variable: map[string][]*SharedSection{}, subscriptions: map[string][]*Entity{}}
 	if t == nil {
 		return h
 	}
@@ -57,10 +57,10 @@ func (t *SharedText) NameHosts() NameHosts {
 func (h NameHosts) Of(name string) (routers RouterSet) {
 	name = address.Plain(name)
 	for _, s := range h.fixed[name] {
-		routers = append(routers, s.routers...)
+		routers = append(routers, s.members()...)
 	}
 	for form, sections := range h.variable {
-		if id := idIn(name, form); id != "" && slices.ContainsFunc(sections, func(s *sharedSection) bool { return s.selects(id) }) {
+		if id := idIn(name, form); id != "" && slices.ContainsFunc(sections, func(s *SharedSection) bool { return s.selects(id) }) {
 			routers = append(routers, id)
 		}
 	}

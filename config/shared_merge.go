@@ -15,6 +15,7 @@ import (
 // A mergeTarget is what the merge needs to know of a router's own file.
 type mergeTarget struct {
 	id      string
+	isSite  bool
 	brokers []string
 	members map[string][]string // the routers of each clustered broker, as far as the file names them
 	taken   map[string]*Entity  // the own file's sections, by the results of overrideKeys
@@ -28,6 +29,8 @@ func newMergeTarget(own []*Entity) *mergeTarget {
 			m.id = e.Str("id")
 		case "broker":
 			m.brokers = append(m.brokers, e.Str("name"))
+		case "roster":
+			m.isSite = isSiteSection(e)
 		}
 	}
 	for _, e := range own {
@@ -73,6 +76,11 @@ func (m *mergeTarget) overrideKeys(e *Entity) (keys []string) {
 		key(kind, strings.ReplaceAll(string(pattern), ".", "/"), e.Str("direction"))
 	case "autoLink":
 		key(kind, address.Plain(e.Str("address")), e.Str("direction"), e.Bool("fallback"))
+	case "vhost":
+		if !m.isSite {
+			return nil
+		}
+		key(kind, e.Str("hostname"))
 	default:
 		return nil
 	}
@@ -86,13 +94,13 @@ func (m *mergeTarget) overrideKeys(e *Entity) (keys []string) {
 // that the own file does not replace.
 func (l *loader) mergeShared(own []*Entity, faulty map[string]bool) []*Entity {
 	c, m := l.config, newMergeTarget(own)
-	own = append(own, l.selectShared(m, c.Shared, faulty, func(s *sharedSection) bool {
-		return !s.isOfBroker() || c.SharedTextOf(m.brokerOfSection(s)) == c.Shared
+	own = append(own, l.selectShared(m, c.Shared, faulty, func(s *SharedSection) bool {
+		return !s.IsOfBroker() || c.SharedTextOf(m.brokerOfSection(s)) == c.Shared
 	})...)
 	for _, broker := range m.brokers {
 		if t := c.brokerTexts[broker]; t != nil {
-			own = append(own, l.selectShared(m, t, faulty, func(s *sharedSection) bool { // a section that must name its broker is an error
-				return s.isOfBroker() && cmp.Or(m.brokerOfSection(s), broker) == broker
+			own = append(own, l.selectShared(m, t, faulty, func(s *SharedSection) bool { // a section that must name its broker is an error
+				return s.IsOfBroker() && cmp.Or(m.brokerOfSection(s), broker) == broker
 			})...)
 		}
 	}
@@ -100,7 +108,11 @@ func (l *loader) mergeShared(own []*Entity, faulty map[string]bool) []*Entity {
 }
 
 // selectShared is mergeShared for the wanted sections of one text, without the own entities.
-func (l *loader) selectShared(m *mergeTarget, t *SharedText, faulty map[string]bool, wanted func(*sharedSection) bool) (selected []*Entity) {
+func (l *loader) selectShared(m *mergeTarget, t *SharedText, faulty map[string]bool, wanted func(*SharedSection) bool) (selected []*Entity) {
+	isOwn := map[*SharedSection]bool{}
+	for _, s := range t.SectionsAt(m.id) {
+		isOwn[s] = true
+	}
 	for _, s := range l.readSharedSections(t) {
 		if !wanted(s) {
 			continue
@@ -111,7 +123,7 @@ func (l *loader) selectShared(m *mergeTarget, t *SharedText, faulty map[string]b
 				text: fmt.Sprintf("the broker is part of a cluster, so select all its members: %s is missing", members[i])})
 			continue
 		}
-		if !s.selects(m.id) {
+		if !isOwn[s] {
 			continue
 		}
 		entities, variable := l.sharedEntities(t.Name, s, m.id, faulty)
@@ -120,6 +132,8 @@ func (l *loader) selectShared(m *mergeTarget, t *SharedText, faulty map[string]b
 			case winner != nil:
 				l.warn(winner, agentWarning(LikelyMistake, "This %s replaces the %s at %s:%d: remove it to use the shared section",
 					winner.Type.ShortName(), e.Type.ShortName(), e.File, e.Line))
+			case e.Type.Name == "vhost" && !m.isSite:
+				l.problems = append(l.problems, s.Problem(t.Name, attrRouters, fmt.Sprintf("only sites can share a vhost, and the own file of router %s does not make it one", m.id)))
 			case e.HasBroker() && len(m.brokers) == 0:
 				l.addSyntaxErrors(t.Name, &syntaxError{line: s.routersLine, section: s.name, attr: attrRouters,
 					text: fmt.Sprintf("it selects router %s, whose own file has no broker section: add one with a dataDir, or select other routers", m.id)})
@@ -134,8 +148,8 @@ func (l *loader) selectShared(m *mergeTarget, t *SharedText, faulty map[string]b
 }
 
 // brokerOfSection returns the broker at which a section defines something, or "".
-func (m *mergeTarget) brokerOfSection(s *sharedSection) string {
-	if !s.isOfBroker() {
+func (m *mergeTarget) brokerOfSection(s *SharedSection) string {
+	if !s.IsOfBroker() {
 		return ""
 	}
 	named := ""

@@ -53,6 +53,9 @@ func (v *Vhosts) Host(name string) (host string, ok bool) {
 // Add adds the names of a vhost, or none of them when one is taken. The error is a PolicyError.
 func (v *Vhosts) Add(e *Entity) error {
 	host, aliases := e.Str("hostname"), e.aliases()
+	if host == SitesVhostName {
+		return policyErrorf("The vhost name '%s' is reserved for the sites of a roster", host)
+	}
 	if n, ok := v.exact[host]; ok && n.alias {
 		return policyErrorf("Policy is creating vhost '%s' but that name is already an alias for vhost '%s'", host, n.host)
 	}
