@@ -9,11 +9,15 @@ import (
 	"qdrouter/internal/files/safefile"
 	"qdrouter/internal/files/textfile"
 	"qdrouter/security/certs"
+	"qdrouter/security/routerkey"
 )
 
 // User returns the user name that SASL EXTERNAL gives to a client with certificate c (CFG S13 to S16). unknown is an invalid letter
 // in the profile's uidFormat, or 0.
 func (p *Profile) User(c *x509.Certificate) (user string, unknown rune) {
+	if p.HasKey() {
+		return routerkey.Fingerprint(c), 0
+	}
 	if p.format != "" {
 		user, unknown = p.format.User(c)
 	}

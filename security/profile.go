@@ -35,6 +35,7 @@ type Profile struct {
 	format           certs.UIDFormat
 	certFile, caFile string
 	unknownKeywords  []string // invalid keywords in the cipher string
+	acceptKey        KeyCheck // nil unless the profile has a router's key instead of certificates
 
 	mu            sync.Mutex // guards the fields below
 	keyPair       fileCache[tls.Certificate]
@@ -133,7 +134,9 @@ type passwordError struct{ error }
 // keyPairError wraps the error of loading the certificate and key, with the attribute that caused it.
 func (p *Profile) keyPairError() error {
 	attr := "certFile"
-	if _, ok := errors.AsType[*certs.KeyError](p.keyPair.err); ok {
+	if p.HasKey() {
+		attr = "keyFile"
+	} else if _, ok := errors.AsType[*certs.KeyError](p.keyPair.err); ok {
 		attr = "privateKeyFile"
 	} else if _, ok := errors.AsType[*passwordError](p.keyPair.err); ok {
 		attr = "password"
@@ -198,6 +201,9 @@ func (p *Profile) Server(askCertificate bool) (*tls.Config, error) {
 	defer p.mu.Unlock()
 	if err := p.refresh(true); err != nil {
 		return nil, err
+	}
+	if p.HasKey() {
+		return p.keyConfig(), nil
 	}
 	which := 0
 	if askCertificate {
@@ -302,6 +308,9 @@ func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	defer p.mu.Unlock()
 	if err := p.refresh(false); err != nil {
 		return nil, err
+	}
+	if p.HasKey() {
+		return p.keyConfig(), nil
 	}
 	if p.cas.build != nil && !p.cas.ok {
 		return nil, p.caError()

@@ -11,6 +11,7 @@ import (
 	"qdrouter/internal/files/safefile"
 	"qdrouter/security/certs"
 	"qdrouter/security/internal/crl"
+	"qdrouter/security/routerkey"
 )
 
 // This file decides which certificates a profile has stopped trusting: by its crlFile (SEC 2.9), or by a change of its CAs.
@@ -60,8 +61,14 @@ func (p *Profile) revocationFaults(now time.Time) []Fault {
 func (p *Profile) RevocationCheck() func(presented []*x509.Certificate) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.revocations.build != nil {
+	if p.revocations.build != nil || p.HasKey() {
 		_ = p.refresh(false) // Faults reports the error
+	}
+	if p.HasKey() {
+		own := p.ownKey()
+		return func(presented []*x509.Certificate) error {
+			return p.acceptKey(routerkey.Fingerprint(presented[0]), own)
+		}
 	}
 	lists := p.revocations.value
 	return func(presented []*x509.Certificate) error {

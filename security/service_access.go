@@ -1,4 +1,4 @@
-package tool
+package security
 
 import (
 	"fmt"
@@ -9,13 +9,12 @@ import (
 	"syscall"
 
 	"qdrouter/internal/base/safetext"
-	"qdrouter/security"
 )
 
-// checkServiceAccess helps root, whose files the router cannot read when it runs as a service. A file that was just created is
+// OpenToService helps root, whose files the router cannot read when it runs as a service. A file that was just created is
 // opened to the service's group. An existing file keeps the owner and mode that it was given, and gets a warning on notes.
 // service is nil if this machine has no service account.
-func checkServiceAccess(path string, created bool, service *user.User, notes io.Writer) {
+func OpenToService(path string, created bool, service *user.User, notes io.Writer) {
 	info, err := os.Stat(path)
 	if err != nil || info.Sys().(*syscall.Stat_t).Uid != 0 {
 		return
@@ -30,7 +29,7 @@ func checkServiceAccess(path string, created bool, service *user.User, notes io.
 	if gid, err := strconv.Atoi(service.Gid); err == nil && created && os.Chown(path, -1, gid) == nil {
 		_ = os.Chmod(path, 0o640) // a failure is reported below
 	}
-	if err := security.CheckReadable(path, service); err != nil {
+	if err := CheckReadable(path, service); err != nil {
 		fmt.Fprintf(notes, "warning: %v\n", err)
 	}
 }

@@ -1,4 +1,4 @@
-package tool
+package security
 
 import (
 	"os"
@@ -34,7 +34,7 @@ func TestServiceAccessToAUsersFileOfRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		var notes strings.Builder
-		checkServiceAccess(path, tt.created, tt.service, &notes)
+		OpenToService(path, tt.created, tt.service, &notes)
 		info, _ := os.Stat(path)
 		if got := notes.String(); info.Mode() != tt.mode || (got == "") != (tt.warning == "") || !strings.Contains(got, tt.warning) {
 			t.Errorf("%s: mode %o, warning %q, want %o, %q", tt.name, info.Mode(), got, tt.mode, tt.warning)

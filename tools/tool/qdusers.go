@@ -64,7 +64,7 @@ terminal, they read the password from its first line.`,
 				return client.Failf("UsersError", "%s: %w", args[1], err)
 			}
 			service, _ := user.Lookup(security.ServiceUser)
-			checkServiceAccess(*path, errors.Is(missing, fs.ErrNotExist), service, s.Err)
+			security.OpenToService(*path, errors.Is(missing, fs.ErrNotExist), service, s.Err)
 			return nil
 		},
 	}
