@@ -43,7 +43,7 @@ func (p *Policy) Admit(o *router.Opening) router.Admission {
 
 // appliesTo reports whether a vhost's group decides on a peer (CFG P12, EDGE 5.5).
 func (p *Policy) appliesTo(o *router.Opening) bool {
-	return p.enabled && o.Role != router.RoleInterRouter && (o.Incoming || (o.Vhost != "" && o.Role != router.RoleEdge))
+	return isSite(o) || p.enabled && o.Role != router.RoleInterRouter && (o.Incoming || (o.Vhost != "" && o.Role != router.RoleEdge))
 }
 
 // admitServer returns the rights of the peer of a connector (CFG P24).
@@ -64,7 +64,7 @@ func (p *Policy) admitServer(o *router.Opening) router.Admission {
 // admitClient applies the vhost's rules and limits to an incoming connection (CFG P4 to P11).
 func (p *Policy) admitClient(o *router.Opening) router.Admission {
 	name := cmp.Or(o.Vhost, o.Hostname)
-	v := p.findVhost(name)
+	v := p.vhostOf(o)
 	if v == nil {
 		return router.Admission{Refused: fmt.Sprintf("No policy defined for vhost '%s': add a vhost section with that hostname, or with '%s'", name, cmp.Or(p.defaultVhost, groupDefault))}
 	}
@@ -104,6 +104,14 @@ func (p *Policy) checkRenewal(hostname string, was *group, token *bearer.Identit
 		return errors.New("the token does not select the user group of this connection: connect again")
 	}
 	return nil
+}
+
+// vhostOf returns the vhost that decides on a peer, or nil.
+func (p *Policy) vhostOf(o *router.Opening) *vhost {
+	if isSite(o) {
+		return p.sites
+	}
+	return p.findVhost(cmp.Or(o.Vhost, o.Hostname))
 }
 
 // findVhost returns the vhost that matches a name, else the default vhost, else nil (CFG P5).

@@ -10,9 +10,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/config/roster"
 	"qdrouter/internal/bearer"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/router"
@@ -23,13 +25,15 @@ type Policy struct {
 	log    router.Logger
 	lookup lookup
 
-	denials router.Denials // totals over all vhosts
+	denials router.Denials                // totals over all vhosts
+	roster  atomic.Pointer[roster.Roster] // the one that sites is compiled from
 
 	mu sync.Mutex // guards the fields below; never held while blocking
 	settings
 	enabled bool // vhost policy is enforced
 	names   *config.Vhosts
 	vhosts  map[string]*vhost // by hostname
+	sites   *vhost            // of the roster's sites
 	rates   rateAccounts
 	changed func() // see OnChange
 }
@@ -88,6 +92,8 @@ const lookupTimeout = 10 * time.Second
 // cannot be resolved.
 func New(cfg *config.Config, log router.Logger) (*Policy, error) {
 	p := &Policy{log: log, lookup: lookupHost, names: config.NewVhosts(false), vhosts: map[string]*vhost{}}
+	p.sites = p.newVhost(config.SitesVhostName)
+	p.SetRoster(nil)
 	commit, err := p.Change(cfg.Policy(), nil, cfg.Of("vhost"))
 	if err != nil {
 		return nil, err
@@ -236,13 +242,18 @@ func (p *Policy) replaceRules(gone []*config.Entity, made []*rules) {
 		host := r.entity.Str("hostname")
 		v, verb := was[host], "Updated"
 		if v == nil {
-			v, verb = &vhost{name: host, byUser: map[string]map[*member]struct{}{}, byHost: map[netip.Addr]map[*member]struct{}{}}, "Created"
-			v.denials.Of = &p.denials
+			v, verb = p.newVhost(host), "Created"
 		}
 		v.rules = r
 		p.vhosts[host] = v
 		p.logf(router.Info, "%s policy rules for vhost %s", verb, host)
 	}
+}
+
+func (p *Policy) newVhost(name string) *vhost {
+	v := &vhost{name: name, byUser: map[string]map[*member]struct{}{}, byHost: map[netip.Addr]map[*member]struct{}{}}
+	v.denials.Of = &p.denials
+	return v
 }
 
 func (p *Policy) logf(level router.Level, format string, args ...any) {

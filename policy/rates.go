@@ -2,6 +2,7 @@ package policy
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -82,8 +83,11 @@ func (all *rateAccounts) sweep() {
 func (p *Policy) updateRates() {
 	for key, list := range p.rates.byUser {
 		v := p.vhosts[key.vhost]
+		if key.vhost == p.sites.name {
+			v = p.sites
+		}
 		for _, a := range list {
-			if !p.enabled {
+			if !p.enabled && v != p.sites {
 				a.SetLimits(new(ratelimit.Limits), new(ratelimit.Delays))
 			} else if v != nil {
 				a.group = cmp.Or(a.selectGroup(v.rules), a.group)
@@ -104,7 +108,12 @@ func (p *Policy) Rates() map[string]RateStats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all := make(map[string]RateStats, len(p.vhosts))
-	for name, v := range p.vhosts {
+	vhosts := slices.Collect(maps.Values(p.vhosts))
+	if p.roster.Load() != nil {
+		vhosts = append(vhosts, p.sites)
+	}
+	for _, v := range vhosts {
+		name := v.name
 		all[name] = RateStats{map[string][]string{}, map[string]int64{}}
 		for k := range ratelimit.Kinds {
 			all[name].Delays[k.String()] = v.delays[k].Load()

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -21,7 +20,7 @@ func (p *Policy) standingOf(o *router.Opening) standing {
 		return standing{}
 	}
 	var g *group
-	if v := p.findVhost(cmp.Or(o.Vhost, o.Hostname)); v != nil && o.Incoming {
+	if v := p.vhostOf(o); v != nil && o.Incoming {
 		g = v.rules.groupOf(o.User, o.Token)
 	} else if v != nil {
 		g = v.rules.connector

@@ -107,7 +107,7 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		maxMessageSize = g.Int("maxMessageSize")
 	}
 	made := &group{
-		name:    fmt.Sprintf("group '%s' of vhost '%s'", g.Name, e.Str("hostname")),
+		name:    describeGroup(e, g.Name),
 		perUser: own("maxConnectionsPerUser"), perHost: own("maxConnectionsPerHost"),
 		frameSize: number("maxFrameSize"), sessions: number("maxSessions"), window: number("maxSessionWindow"),
 		sourcesArePatterns: g.Has("sourcePattern"), targetsArePatterns: g.Has("targetPattern"),

@@ -136,6 +136,12 @@ func (m *message) ownedPayload() []byte {
 // address has no consumer (RT X12).
 func (r *Router) Send(to string, msg []byte) { r.sendVia(to, address.NameOf(to), msg, nil) }
 
+// Reaches reports whether a message that [Router.Send] sends to an address now has a destination.
+func (r *Router) Reaches(to string) bool {
+	a := r.entryAt(address.NameOf(to))
+	return a != nil && a.reachable()
+}
+
 // entryAt returns the table entry for a network-wide name, or nil.
 func (r *Router) entryAt(name address.Name) *addressEntry {
 	key, ok := r.home.KeyOf(name, '0')

@@ -170,6 +170,9 @@ func NamesRouter(to address.Name) bool {
 // GetLines is the operation that takes a tap's lines. It needs the Change permission, although it only looks.
 const GetLines = "GET-LINES"
 
+// GetMetrics is the operation with which a hub fetches the metrics of another router.
+const GetMetrics = "GET-METRICS"
+
 // Looks reports whether an operation, given in upper case, is allowed for a read-only requester.
 func Looks(operation string) bool {
 	return operation == "READ" || operation == "QUERY" || strings.HasPrefix(operation, "GET-")

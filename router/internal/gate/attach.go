@@ -79,7 +79,7 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 	if p.denied == nil && who.LacksGuarded(a) {
 		p.lacksGuarded = who.Role != Edge || !who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: p.name.String()})
 	}
-	if d := p.denied; d != nil && d.Setting == "sources" && h.ResumesSubscription(a) {
+	if d := p.denied; d != nil && (d.Setting == "sources" || d.Setting == "receives") && h.ResumesSubscription(a) {
 		p.denied, p.routable = nil, false
 	}
 	if p.denied == nil {
@@ -172,10 +172,14 @@ type linkSide struct {
 }
 
 func (r *Rights) sideOf(a *amqp.Attach) linkSide {
-	if a.Role == amqp.RoleReceiver {
-		return linkSide{"receiver", "source", "maxReceivers", "sources", r.MaxReceivers, r.Sources}
+	sources, targets := "sources", "targets"
+	if r.isOfSite() {
+		sources, targets = "receives", "sends"
 	}
-	return linkSide{"sender", "target", "maxSenders", "targets", r.MaxSenders, r.Targets}
+	if a.Role == amqp.RoleReceiver {
+		return linkSide{"receiver", "source", "maxReceivers", sources, r.MaxReceivers, r.Sources}
+	}
+	return linkSide{"sender", "target", "maxSenders", targets, r.MaxSenders, r.Targets}
 }
 
 // checkLinkLimit refuses a link beyond maxSenders or maxReceivers. It precedes all other checks of
@@ -244,6 +248,9 @@ func (who Principal) checkRoutedWildcard(a *amqp.Attach, name address.Name) *Den
 // mayUse reports whether the principal's sources or targets allow an address, given in both its
 // forms.
 func (who Principal) mayUse(list *address.List, written string, name address.Name) bool {
+	if r := who.Rights; r != nil && list == r.Targets && (r.mayAnswer(name) || r.mayAskForSharedFile(name)) {
+		return true
+	}
 	return list.Allows(written, name, who.User) && who.allowsDeclaredWildcard(list, name.String())
 }
 

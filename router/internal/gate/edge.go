@@ -68,8 +68,13 @@ func (who Principal) impliesID() bool {
 
 // CheckID returns an error if an edge router that has logged in may not use the id in its open (EDGE 5.2a).
 func (who Principal) CheckID() *amqp.Error {
-	if who.Role != Edge || !who.HasLoggedIn || !who.HasImpliedID(who.Container) || who.impliesID() {
+	isSite := who.Rights != nil && who.Rights.isOfSite()
+	if who.Role != Edge || !who.HasLoggedIn || (!isSite && !who.HasImpliedID(who.Container)) || who.impliesID() {
 		return nil
+	}
+	if isSite {
+		return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
+			"this login is that of the site %s, but the router's id is %.200s: each site makes its own key with qdrouterd --join", who.User, who.Container)}
 	}
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
 		"the user %s may not use the router id %s: give the edge router its user name as its id, or add the id to the sources of its group", who.User, who.Container)}
@@ -104,7 +109,10 @@ func (who Principal) ClaimID(id string, holders []Principal, forgetRival string)
 
 // HasImpliedID reports whether only the role lets an edge router use an id, and its sources do not.
 func (who Principal) HasImpliedID(id string) bool {
-	return who.Rights != nil && !who.mayUse(who.Rights.Sources, id, address.NameOf(id))
+	if who.Rights == nil || (who.Rights.isOfSite() && id == who.User) { // the roster assigns a site its id
+		return false
+	}
+	return !who.mayUse(who.Rights.Sources, id, address.NameOf(id))
 }
 
 // TitleTo returns how far policy entitles an edge router to an id. The id is assigned if the router

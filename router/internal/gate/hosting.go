@@ -30,6 +30,9 @@ func TrustOf(who Principal) Trust {
 		return Trust{}
 	}
 	name, may := who.User+" in "+r.Group, r.allowed(who.Tenant)
+	if r.isOfSite() {
+		name = SiteSponsor(who.User)
+	}
 	switch {
 	case !may.Change || may.Scope != access.Network || !hasAllAfter(r.Sources, "", who.User):
 		return Trust{confinement: name, sponsor: name}
