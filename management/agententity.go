@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 	"qdrouter/router"
 )
 
@@ -53,6 +54,8 @@ func nodeOperations() map[string]func(*Agent, *Request) (any, error) {
 		"GET-MGMT-NODES":   getMgmtNodes,
 		"GET-LOG":          getLog,
 		opGetConfiguration: getConfiguration,
+		opGetRoster:        getRoster,
+		access.GetMetrics:  getMetrics,
 	}
 }
 

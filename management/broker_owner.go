@@ -68,7 +68,7 @@ func withStoredText(cfg *config.Config, stored *config.SharedText) *config.Confi
 	if cfg.SharedConfiguration() == nil || !stored.Supersedes(cfg.Shared) {
 		return cfg
 	}
-	text, err := config.ParseShared(stored.Name, stored.Data)
+	text, err := stored.Reparsed()
 	if err != nil {
 		return cfg
 	}

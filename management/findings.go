@@ -34,6 +34,9 @@ type finding struct {
 	broker string // if set, it is listed only while that broker serves its queues here
 	queue  string // if set, it ends with that queue or topic
 
+	ofShared bool // it is about a section of the shared file that is not in force
+	waits    bool // that section takes effect by itself, once a backlog has drained or another router has followed
+
 	template *config.Entity    // if set, it ends with that template,
 	wanted   *queue.Definition // or when the topic has these settings
 }
@@ -79,8 +82,13 @@ func (s *findings) resolveIf(ended func(findingKey, *finding) bool) {
 	maps.DeleteFunc(s.all, ended)
 }
 
-// raiseFindings raises the findings that still hold, and forgets those whose broker or queue is gone.
+// raiseFindings raises the findings that still hold.
 func (a *Agent) raiseFindings(stallLimit time.Duration, raise problem.Raise) {
+	a.visitFindings(stallLimit, func(f *finding) { raise(f.Problem) })
+}
+
+// visitFindings visits the findings that still hold, and forgets those whose broker or queue is gone.
+func (a *Agent) visitFindings(stallLimit time.Duration, visit func(*finding)) {
 	a.findings.mu.Lock()
 	all := maps.Clone(a.findings.all)
 	a.findings.mu.Unlock()
@@ -97,7 +105,7 @@ func (a *Agent) raiseFindings(stallLimit time.Duration, raise problem.Raise) {
 			gone[f] = !exists || (f.wanted != nil && sections.Difference(sectionHost{a}, &q.Definition, f.wanted) == "")
 		}
 		if !gone[f] {
-			raise(f.Problem)
+			visit(f)
 		}
 	}
 	a.findings.resolveIf(func(_ findingKey, f *finding) bool { return gone[f] })
@@ -105,7 +113,12 @@ func (a *Agent) raiseFindings(stallLimit time.Duration, raise problem.Raise) {
 
 // listUnapplied lists a change that is not in force, and has the next reload try it again.
 func (a *Agent) listUnapplied(c change, reason string) {
-	key, f := findingKey{sectionNotApplied, c.key}, finding{}
+	a.listChange(c, reason, finding{ofShared: c.section().IsShared(), waits: a.entities.waiting.subscriptions[c.key] != nil})
+}
+
+// listChange is listUnapplied with a finding that says whether the change is shared, and whether it waits.
+func (a *Agent) listChange(c change, reason string, f finding) {
+	key := findingKey{sectionNotApplied, c.key}
 	if c.after == nil {
 		key.cause = sectionNotRemoved
 	}

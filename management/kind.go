@@ -137,6 +137,7 @@ func newKinds() []*entityKind {
 			coreRows: routerRows,
 			coreOps:  map[string]coreOp{opQuery: coreQuery, opRead: forbidden, opCreate: forbidden, opDelete: forbidden, opDrain: drainRouter},
 		},
+		"roster":            {onCreate: setRoster, onDelete: deleteRoster, replaces: true},
 		"sslProfile":        {onCreate: setSSLProfile, onUpdate: setSSLProfile, onDelete: deleteSSLProfile, refresh: refreshSSLProfile},
 		"authServicePlugin": {onCreate: createAuthService, onDelete: deleteAuthService},
 		"tokenIssuer":       {onCreate: setTokenIssuer, onUpdate: updateTokenIssuer, onDelete: deleteTokenIssuer, refresh: refreshTokenIssuer, replaces: true},
@@ -305,7 +306,7 @@ func newKinds() []*entityKind {
 func isStored(t *config.EntityType) bool {
 	switch t.Name {
 	case "router", "sslProfile", "authServicePlugin", "listener", "connector", "log", "policy", "vhost", "dummy", "broker", "brokerCluster", "queueTemplate", "topicTemplate", "tracing", "tokenIssuer",
-		"sharedConfiguration":
+		"sharedConfiguration", "roster":
 		return true
 	}
 	return false

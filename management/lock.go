@@ -91,6 +91,9 @@ func (a *Agent) dispatch(p *pendingRequest) {
 	case slices.ContainsFunc(a.parked, func(o *pendingRequest) bool { return o.client() == p.client() }):
 	case a.passOn(p):
 		return
+	case p.refusal == nil && p.proposesShared():
+		a.answerProposal(p)
+		return
 	case p.refusal != nil || p.isReadOnly():
 		a.answer(p, func() {})
 		return
@@ -130,6 +133,9 @@ func (a *Agent) answerParked() bool {
 	a.parked = append(others, later...)
 	if a.passOn(p) { // the requests before it may have changed where it belongs
 		<-a.changing
+	} else if p.refusal == nil && p.proposesShared() {
+		<-a.changing
+		a.answerProposal(p)
 	} else {
 		a.answer(p, func() { <-a.changing })
 	}

@@ -1,6 +1,7 @@
 package management
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,8 +41,8 @@ func (a *Agent) applyMovingSubscriptions(rm *removal) {
 	}
 }
 
-// resumeMoves has retryWaiting complete the moves among a broker's leftovers, whose wait a restart or
-// failover has interrupted. It returns the other leftovers, which only a request deletes.
+// resumeMoves has retryWaiting complete the moves and the sites' retirements among a broker's leftovers, which
+// a restart or failover has interrupted. It returns the other leftovers, which only a request deletes.
 func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue.Definition) (others []*queue.Definition) {
 	if a.currentConfig.SharedTextOf(name) == nil {
 		return leftovers
@@ -57,10 +58,14 @@ func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue
 	moving := map[string]bool{}
 	q := a.sortQueueChanges(&Reload{}, a.currentConfig, changes)
 	resume := func(rm *removal, refusal error) {
-		if refusal != nil || !rm.isMove() {
+		switch {
+		case refusal == nil && rm.isConfirmed:
+			a.awaitRemoval(rm, verdict{keptFor: errors.New("the retirement of its site is in progress")})
+		case refusal == nil && rm.isMove():
+			a.awaitRemoval(rm, verdict{isMoving: true, keptFor: fmt.Errorf("it is moving to %s", strings.Join(rm.awaited[rm.before.Str("name")], ", "))})
+		default:
 			return
 		}
-		a.awaitRemoval(rm, verdict{keptFor: fmt.Errorf("it is moving to %s", strings.Join(rm.awaited[rm.before.Str("name")], ", "))})
 		for _, c := range rm.parts() {
 			plan.NoteKept(c.before)
 			moving[c.before.Str("name")] = true

@@ -30,6 +30,8 @@ type removal struct {
 	problem string
 	// isReplaced is true if the file assigns the name to another broker of this router, or to an external broker.
 	isReplaced bool
+	// isConfirmed is true if the name belongs to a retired site, so that an operator has accepted the loss of its messages.
+	isConfirmed bool
 }
 
 // parts returns the changes of a removal, with the topic last.
@@ -51,7 +53,7 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		return nil
 	}
 	brokerOf, hosts := map[string]string{}, map[*config.SharedText]config.NameHosts{}
-	leaving := map[string]bool{}
+	leaving, confirmed := map[string]bool{}, map[*config.SharedText]map[string]bool{}
 	for _, e := range sections.Listed(file) {
 		brokerOf[e.Str("name")] = e.Str("broker")
 	}
@@ -76,6 +78,13 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 			rm, topics[at].subscriptions = topics[at], append(topics[at].subscriptions, c)
 		}
 		text := file.SharedTextOf(owner)
+		if _, isRead := confirmed[text]; !isRead {
+			confirmed[text] = text.RetiredNames()
+		}
+		if rm.before == c.before && confirmed[text][name] && !isInFile {
+			rm.isConfirmed = true
+			continue
+		}
 		if _, isRead := hosts[text]; !isRead {
 			hosts[text] = text.NameHosts()
 		}
@@ -123,7 +132,7 @@ type verdict struct {
 
 // judge decides a removal, for a reload and for its dry run. A reload passes the zero forecast.
 func (a *Agent) judge(rm *removal, ahead forecast) (v verdict) {
-	if v.queue = a.storedAs(rm.before); v.queue == nil {
+	if v.queue = a.storedAs(rm.before); v.queue == nil || rm.isConfirmed {
 		return v
 	}
 	owner, name := v.queue.broker, v.queue.Definition.Name
@@ -201,7 +210,7 @@ func (a *Agent) describeKept(rm *removal, v verdict) string {
 func (a *Agent) listKept(rm *removal, v verdict) {
 	if text := a.describeKept(rm, v); text != rm.problem {
 		rm.problem = text
-		a.listUnapplied(rm.change, text)
+		a.listChange(rm.change, text, finding{ofShared: rm.before.IsShared() || rm.isMove() || rm.isConfirmed, waits: rm.waits(v)})
 	}
 }
 
@@ -214,6 +223,11 @@ func (a *Agent) awaitRemoval(rm *removal, v verdict) {
 	a.watchWaiting()
 }
 
+// waits reports whether a removal that must be kept completes without an operator.
+func (rm *removal) waits(v verdict) bool {
+	return v.isMoving || rm.isConfirmed || rm.kind.Name == "queue"
+}
+
 // reportRemoval adds a verdict to the result of a reload or dry run. A kept queue is pending, because it is
 // deleted once it has no backlog and no consumers. A move is pending too, because it completes when the other
 // router has the shared file. Any other kept entity usually needs the operator, so it counts as a failure.
@@ -224,7 +238,7 @@ func (a *Agent) reportRemoval(r *Reload, rm *removal, v verdict) {
 		r.Pending = append(r.Pending, fmt.Sprintf("queue %s is draining, and is deleted once consumers have received its %d messages", rm.key, v.queue.Count))
 	case v.keptFor == nil:
 		r.addDone(rm.parts()...)
-	case v.isMoving || rm.kind.Name == "queue":
+	case rm.waits(v):
 		r.Pending = append(r.Pending, a.describeKept(rm, v))
 	default:
 		r.Failed = append(r.Failed, a.describeKept(rm, v))
@@ -240,7 +254,11 @@ func (a *Agent) remove(r *Reload, rm *removal) (removed bool) {
 	case v.drains:
 		err = a.drainQueue(v.queue)
 	default:
-		err = a.server.Broker(owner).Retire(v.retirement)
+		if rm.isConfirmed {
+			err = a.server.Broker(owner).Delete(v.queue.Definition.Name, false, false)
+		} else {
+			err = a.server.Broker(owner).Retire(v.retirement)
+		}
 		for _, c := range rm.parts() {
 			a.followBroker(owner, c.before.Str("name"))
 		}

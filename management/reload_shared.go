@@ -1,7 +1,9 @@
 package management
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"qdrouter/broker"
 	"qdrouter/config"
@@ -157,4 +159,39 @@ func (a *Agent) compareTexts(broker string, stored *config.SharedText) {
 	f.Problem = problem.SharedConfiguration.New(severity, "", "The store of broker %s has serial %d of the shared file, but router %s uses another text with serial %d. The broker %s",
 		broker, stored.Serial, a.routerID, c.Shared.Serial, effect).Advising("publish a shared file with a higher serial; if the log says why the router has refused the store's text, correct that and reload it")
 	a.findings.add(key, f)
+}
+
+// sharedReport returns the server's report, with the first shared section that is not in force as its fault unless it
+// has another. failed is the serial of a text that the router has refused, or of which a section needs an operator.
+func (a *Agent) sharedReport() (r SharedReport, failed int64) {
+	r = a.server.SharedReport()
+	var first *finding
+	a.visitFindings(sharedStallLimit, func(f *finding) {
+		if f.ofShared && (first == nil || cmp.Or(compareBools(f.waits, first.waits), cmp.Compare(f.Subject, first.Subject)) < 0) {
+			first = f
+		}
+	})
+	if first == nil || r.Refused > 0 {
+		return r, r.Refused
+	}
+	if first.waits {
+		r.Fault = cmp.Or(r.Fault, first.Text)
+		return r, 0
+	}
+	r.Fault = first.Text
+	return r, r.Serial
+}
+
+// sharedStallLimit is the time without progress after which a report of the shared text does not wait for a broker.
+const sharedStallLimit = 5 * time.Second
+
+// compareBools orders false before true.
+func compareBools(x, y bool) int {
+	switch {
+	case x == y:
+		return 0
+	case y:
+		return -1
+	}
+	return 1
 }

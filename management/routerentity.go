@@ -18,8 +18,8 @@ type routerView struct {
 	workers                     int64
 	evictedEvents               uint64 // events evicted from the history
 	stateFile, stateFileError   string
-	sharedSerial                any // nil without a sharedConfiguration section
-	sharedError                 string
+	shared                      SharedReport
+	sharedFailed                int64
 }
 
 var routerColumns = columns[routerView]{
@@ -79,8 +79,17 @@ var routerColumns = columns[routerView]{
 	"stateFile":          func(r *routerView) any { return orNull(r.stateFile) },
 	"stateFileError":     func(r *routerView) any { return orNull(r.stateFileError) },
 	"clockMs":            func(*routerView) any { return time.Now().UnixMilli() },
-	"sharedSerial":       func(r *routerView) any { return r.sharedSerial },
-	"sharedError":        func(r *routerView) any { return orNull(r.sharedError) },
+	"sharedSerial":       func(r *routerView) any { return serialOrNull(r.shared.Serial, r.shared.IsConfigured) },
+	"sharedFailedSerial": func(r *routerView) any { return serialOrNull(r.sharedFailed, r.sharedFailed > 0) },
+	"sharedDigest":       func(r *routerView) any { return orNull(r.shared.Digest) },
+	"sharedError":        func(r *routerView) any { return orNull(r.shared.Fault) },
+}
+
+func serialOrNull(serial int64, isSet bool) any {
+	if !isSet {
+		return nil
+	}
+	return uint64(serial)
 }
 
 // recentFailures converts the recent refusals and failures to a list of maps, newest first.
@@ -116,11 +125,7 @@ func routerRows(a *Agent, _ viewer) table {
 	stats := a.core.Stats()
 	_, forgotten := a.core.Events()
 	stateFile, stateFileError := a.server.StateFile()
-	var sharedSerial any
-	var sharedError string
-	if serial, fault, configured := a.server.SharedStatus(); configured {
-		sharedSerial, sharedError = uint64(serial), fault
-	}
+	shared, sharedFailed := a.sharedReport()
 	return &snapshot[routerView]{[]routerView{{
 		RouterStats:         stats,
 		Failures:            a.core.Failures(),
@@ -133,8 +138,8 @@ func routerRows(a *Agent, _ viewer) table {
 		evictedEvents:       forgotten,
 		stateFile:           stateFile,
 		stateFileError:      stateFileError,
-		sharedSerial:        sharedSerial,
-		sharedError:         sharedError,
+		shared:              shared,
+		sharedFailed:        sharedFailed,
 	}}, routerColumns}
 }
 

@@ -123,7 +123,7 @@ func (a *Agent) visitDeleted(k *entityKind, isMissing func(key string, e *config
 // visitStored is visitDefined for a type of the agent's own store.
 func (a *Agent) visitStored(k *entityKind, visit func(definedEntity)) {
 	for e := range a.entities.list.All() {
-		if e.kind != k || e.config.Has("cluster") { // a routerPort stands for those listeners and connectors
+		if e.kind != k || e.config.Has("cluster") || e.config.IsOfRoster() { // a routerPort or roster section stands for those entities
 			continue
 		}
 		d, settings := a.judgeStored(e), a.runningSettings(e)

@@ -76,6 +76,10 @@ func (l listenerSummary) connect() string {
 		return "HTTP clients only"
 	case e.Has("cluster") && l.plan.profile != nil:
 		return "the members of the cluster"
+	case e.IsOfRoster():
+		return "the sites that the shared file lists"
+	case e.Str("sslProfile") == config.HubsProfile:
+		return "routers that have the hubs' key"
 	case e.IsForRouters() && l.policy == nil && len(e.Managers()) > 0:
 		who = "as a router, " + describeUsers(e.Managers())
 	case l.sharedLogins() != "":
@@ -126,6 +130,8 @@ func (l listenerSummary) sharedLogins() string {
 func (l listenerSummary) manage() string {
 	e := l.e
 	switch {
+	case e.IsOfRoster():
+		return "no site"
 	case e.Str("role") == "broker", !servesAMQP(e):
 		return "no client"
 	case l.policy == nil && e.IsForRouters():

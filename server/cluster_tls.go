@@ -72,6 +72,9 @@ func (t memberTLS) authorize(ctx context.Context, c net.Conn, address string) er
 // checkCaller checks that a certificate, whose chain is already verified, belongs to the member at an address. For a client-only
 // certificate it connects to that address, for up to a second, to compare certificates.
 func (t memberTLS) checkCaller(ctx context.Context, caller *x509.Certificate, address string) error {
+	if t.profile().HasKey() { // the handshake has admitted only a hub
+		return nil
+	}
 	host, _, _ := net.SplitHostPort(address)
 	if err := certs.VerifyHost(caller, host); err != nil {
 		return err

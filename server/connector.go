@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -59,6 +60,8 @@ type connector struct {
 	logf        func(module string, level logging.Level, format string, args ...any)
 
 	mistakes []problem.Problem // in its settings
+
+	hub atomic.Pointer[openUplink] // of a connector that a roster section implies, its last connection
 
 	cancel context.CancelFunc // stops run; nil until the connector is started
 	quit   <-chan struct{}    // closed to stop further attempts
@@ -273,7 +276,8 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 	if o.Role == router.RoleEdge {
 		where.useEdgeBackoff()
 	}
-	return &connector{
+	var c *connector
+	c = &connector{
 		identity:    identity,
 		name:        name,
 		hostPort:    hostPort(e),
@@ -320,6 +324,9 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			}
 			defer s.certified.forget(nc)
 			secure = s.certified.watch(nc, secure, profile)
+			if e.IsOfRoster() {
+				secure, opened = c.notingHub(e, secure, opened, s.shared.notify)
+			}
 			settings := connectorSecurity(e, password, options.OwnToken)
 			settings.Host, settings.Exposed = t.host, isExposedConnector(e, security.IsExposed(nc.RemoteAddr(), false))
 			mechanisms := security.ClientMechanisms(settings)
@@ -343,9 +350,13 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			if refusal, ok := errors.AsType[*amqp.Error](err); ok && missing != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess {
 				err = &amqp.Error{Condition: refusal.Condition, Description: refusal.Description + ": " + missing.Error()}
 			}
+			if e.IsOfRoster() {
+				return s.explainRefusedKey(err)
+			}
 			return err
 		},
 	}
+	return c
 }
 
 // uplinkTargets returns the number of interior routers that an edge router's connectors know, from their settings or a failover list.

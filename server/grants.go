@@ -47,11 +47,11 @@ func (s *Server) termsOf(e *config.Entity, p *listenerPlan) *terms {
 	identity, _ := config.Identity(e, nil)
 	p.options.Granted = router.ListenerGrants{
 		Listener: identity, NeedsLogin: p.settings.AuthenticatePeer, NeedsTLS: p.settings.RequireSSL || p.settings.RequireEncryption,
-		Managers: e.Managers(), Anonymous: e.InvitesAnonymous(), UserIDProxy: e.Bool("allowUserIdProxy"),
+		Managers: e.Managers(), Anonymous: e.InvitesAnonymous(), UserIDProxy: e.Bool("allowUserIdProxy"), AdmitsSites: e.IsOfRoster(),
 		Mechanisms: strings.Fields(strings.ToUpper(p.settings.SASLMechanisms)), Profile: p.settings.SSLProfile, Issuer: p.settings.TokenIssuer, Plugin: p.settings.SASLPlugin,
 	}
-	p.options.Granted.Origins, _ = e.AllowedOrigins() // validated with the configuration
-	if e.Has("cluster") && p.profile != nil {         // its TLS admits only the members
+	p.options.Granted.Origins, _ = e.AllowedOrigins()                                        // validated with the configuration
+	if (e.Has("cluster") && p.profile != nil) || e.Str("sslProfile") == config.HubsProfile { // its TLS admits only the members or hubs
 		p.options.Granted.Managers = []string{"*"}
 	}
 	if e.Str("role") == "broker" { // managers has no effect there, so it must not admit anybody to a replicationSource
@@ -131,7 +131,7 @@ func (s *Server) listenerRefusalOf(o *router.Opening) (told, why string) {
 	switch was, is := o.Conn, &t.options; {
 	case !o.Incoming:
 		return "", ""
-	case was.Role != is.Role, was.PolicyVhost != is.PolicyVhost, was.MultiTenant != is.MultiTenant,
+	case was.Role != is.Role, was.PolicyVhost != is.PolicyVhost, was.MultiTenant != is.MultiTenant, was.Granted.AdmitsSites != is.Granted.AdmitsSites,
 		!was.HasLoggedIn() && is.Granted.NeedsLogin && !was.Granted.NeedsLogin,
 		!was.Encrypted && is.Granted.NeedsTLS && !was.Granted.NeedsTLS,
 		!keepsLogin(was, &is.Granted),
@@ -142,7 +142,7 @@ func (s *Server) listenerRefusalOf(o *router.Opening) (told, why string) {
 		return "", ""
 	case !now.HasLoggedIn() && !now.Granted.Anonymous:
 		return "this listener admits routers of other accounts and machines only with a login: set one up, or give the listener authenticatePeer: no", ""
-	case now.Role == router.RoleEdge && s.policy.IsEnabled(): // the peer gets the rights of its group
+	case now.Granted.AdmitsSites, now.Role == router.RoleEdge && s.policy.IsEnabled(): // the peer gets the rights of its group
 		return "", ""
 	case len(now.Granted.Managers) > 0:
 		return fmt.Sprintf("a router has all rights, and the user %s is not among the listener's managers", now.User), ""

@@ -140,6 +140,9 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		if e.Has("cluster") {
 			in.TLS, in.User = s.membersOnlyTLS(e.Str("cluster"), p.profile), memberUser(p.profile)
 		}
+		if e.IsOfRoster() {
+			s.admitOnlySites(in, p.profile)
+		}
 	}
 	l.configFault = func() string {
 		why := listenerRefusal(p.settings, s.sasl)

@@ -45,8 +45,12 @@ func (s *Server) connectorSamples() (samples []web.Sample) {
 	return samples
 }
 
-// knownBrokerSamples returns the state of each embedded broker that this router knows in its network.
+// knownBrokerSamples returns the state of each embedded broker that this router knows in its network. A site of a roster
+// has none, because its hubs report them, and each scrape would make it watch those brokers.
 func (s *Server) knownBrokerSamples() (samples []web.Sample) {
+	if s.roster.isSite.Load() {
+		return nil
+	}
 	online := map[[2]string]bool{} // a broker whose store was replaced is known twice
 	for _, b := range s.router.KnownBrokers() {
 		at, name := b.Host.Names()

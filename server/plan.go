@@ -173,7 +173,7 @@ func newPolicy(cfg *config.Config, log router.Logger) (*policy.Policy, error) {
 
 // validateConfig finds the problems that prevent a start and that package config cannot detect. The error is a *config.LoadError.
 func validateConfig(cfg *config.Config) error {
-	problems := slices.Concat(drainProblems(cfg), joinProblems(cfg))
+	problems := slices.Concat(drainProblems(cfg), joinProblems(cfg), rosterProblems(cfg))
 	add := func(e *config.Entity, attr, kind, text string) {
 		problems = append(problems, e.Problem(attr, kind, text))
 	}

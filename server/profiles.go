@@ -1,7 +1,9 @@
 package server
 
 import (
+	"cmp"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,6 +30,7 @@ const (
 type profileSet struct {
 	mu     sync.Mutex
 	byName map[string]*profile
+	keys   map[string]*profile // those that the keyFile of a roster section implies
 }
 
 type profile struct {
@@ -44,7 +47,23 @@ func profilesOf(cfg *config.Config) *profileSet {
 	for _, e := range cfg.Of("sslProfile") {
 		ps.set(e)
 	}
+	refuse := func(string, string) error { return errors.New("the router is not running") }
+	ps.setKeys(cfg.Roster(), refuse, refuse)
 	return ps
+}
+
+// setKeys replaces the profiles for the key of a roster section, which may be nil.
+func (ps *profileSet) setKeys(section *config.Entity, ofHub, ofSite security.KeyCheck) {
+	keys := map[string]*profile{}
+	if section != nil && section.Has("keyFile") {
+		keys[config.HubsProfile] = &profile{Profile: security.NewKeyProfile(section.Str("keyFile"), ofHub)}
+		if !section.Has("hubs") {
+			keys[config.SitesProfile] = &profile{Profile: security.NewKeyProfile(section.Str("keyFile"), ofSite)}
+		}
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.keys = keys
 }
 
 // set creates a profile from an sslProfile entity and stores it, in place of any with the same name.
@@ -73,7 +92,7 @@ func (ps *profileSet) remove(name string) {
 	delete(ps.byName, name)
 }
 
-// names returns the sorted names of all profiles.
+// names returns the sorted names of all sslProfiles.
 func (ps *profileSet) names() []string {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -84,7 +103,7 @@ func (ps *profileSet) names() []string {
 func (ps *profileSet) get(name string) *profile {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	return ps.byName[name]
+	return cmp.Or(ps.keys[name], ps.byName[name])
 }
 
 // resolver returns nil if name is empty, and otherwise a function that yields the current profile with that name. The function

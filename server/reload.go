@@ -28,13 +28,18 @@ func (s *Server) Reload(cfg *config.Config) error {
 // A ReloadResult is what a reload has done.
 type ReloadResult struct {
 	management.Reload
-	Warnings []string // likely mistakes in the configuration
+	Warnings  []string // likely mistakes in the configuration
+	Elsewhere []string // what a new shared text changes at the other routers that a source knows
 }
 
 // ReloadFrom is like Reload for the configuration that load returns, and also returns the result. An error of load refuses the reload.
 func (s *Server) ReloadFrom(load func() (*config.Config, error)) (r ReloadResult, err error) {
 	defer s.lockReload()()
 	own, cfg, err := s.loadForReload(load)
+	var elsewhere, warnings []string
+	if err == nil {
+		elsewhere, warnings, err = s.planForFollowers(cfg)
+	}
 	if err == nil {
 		s.logSharedWarnings(own, cfg)
 		r, err = s.apply(cfg)
@@ -45,6 +50,7 @@ func (s *Server) ReloadFrom(load func() (*config.Config, error)) (r ReloadResult
 		s.router.NoteEvent(router.Failure{What: router.ConfigurationRead, Reason: "refused: " + reason})
 		return r, err
 	}
+	r.Elsewhere, r.Warnings = elsewhere, append(r.Warnings, warnings...)
 	s.problems.Hold("reload")
 	s.afterOwnReload()
 	s.closeDistrusted()
@@ -60,10 +66,13 @@ func (s *Server) PlanReload(load func() (*config.Config, error)) (r ReloadResult
 	defer s.lockReload()()
 	_, cfg, err := s.loadForReload(load)
 	if err == nil {
+		r.Elsewhere, r.Warnings, err = s.planForFollowers(cfg)
+	}
+	if err == nil {
 		r.Reload, err = s.agent.PlanReload(cfg)
 	}
 	if err != nil {
-		return r, err
+		return ReloadResult{}, err
 	}
 	if refused := s.home.checkDefaultStores(cfg); len(refused) > 0 {
 		return ReloadResult{}, refused[0]
@@ -73,7 +82,7 @@ func (s *Server) PlanReload(load func() (*config.Config, error)) (r ReloadResult
 		r.Done = append(r.Done, "router messageMemory changed to "+formatKiB(uint64(messageMemory(cfg))>>10))
 	}
 	warnings, skipped := s.findMistakes(cfg, func(string, *config.Problem) {})
-	r.Warnings, r.Failed = warnings, append(r.Failed, skipped...)
+	r.Warnings, r.Failed = append(warnings, r.Warnings...), append(r.Failed, skipped...)
 	if len(r.Left) > 0 {
 		r.Failed = append(r.Failed, startFaults(cfg)...)
 	}

@@ -24,9 +24,10 @@ type certifiedPeers struct {
 }
 
 type certifiedPeer struct {
-	profile func() *security.Profile
-	chain   []*x509.Certificate
-	since   time.Time // of the handshake
+	profile  func() *security.Profile
+	chain    []*x509.Certificate
+	since    time.Time    // of the handshake
+	isListed func() error // of a site, returns an error once its login has left the roster; otherwise nil
 }
 
 // watch returns a copy of the settings for the handshake on nc that also adds the peer, once it is
@@ -41,6 +42,11 @@ func (ps *certifiedPeers) watch(nc net.Conn, settings *tls.Config, profile func(
 // add notes the peer of a handshake on nc, if it has a certificate. The caller must call forget when
 // the connection has ended.
 func (ps *certifiedPeers) add(nc net.Conn, s tls.ConnectionState, profile func() *security.Profile) {
+	ps.addListed(nc, s, profile, nil)
+}
+
+// addListed is add with a further check for the peer.
+func (ps *certifiedPeers) addListed(nc net.Conn, s tls.ConnectionState, profile func() *security.Profile, isListed func() error) {
 	if len(s.PeerCertificates) == 0 {
 		return
 	}
@@ -49,7 +55,7 @@ func (ps *certifiedPeers) add(nc net.Conn, s tls.ConnectionState, profile func()
 	if ps.bySocket == nil {
 		ps.bySocket = map[net.Conn]certifiedPeer{}
 	}
-	ps.bySocket[nc] = certifiedPeer{profile, s.PeerCertificates, time.Now()}
+	ps.bySocket[nc] = certifiedPeer{profile, s.PeerCertificates, time.Now(), isListed}
 }
 
 func (ps *certifiedPeers) forget(nc net.Conn) {
@@ -102,13 +108,23 @@ func (ls *passwordLogins) noteFailed(login *security.Login) {
 	ls.failed[login] = true
 }
 
-// closeRevoked cuts the connections whose certificate is revoked, or whose password or account is gone.
+// closeRevoked cuts the connections whose certificate is revoked, or whose key, password or account is gone.
 func (s *Server) closeRevoked() {
+	s.closeRevokedCertificates()
+	s.closeWithdrawnLogins()
+}
+
+// closeRevokedCertificates cuts the connections whose certificate is revoked, or whose login has left the roster.
+func (s *Server) closeRevokedCertificates() {
 	s.closeCertified(func(p *security.Profile) func(certifiedPeer) error {
 		check := p.RevocationCheck()
-		return func(peer certifiedPeer) error { return check(peer.chain) }
+		return func(peer certifiedPeer) error {
+			if err := check(peer.chain); err != nil || peer.isListed == nil {
+				return err
+			}
+			return peer.isListed()
+		}
 	})
-	s.closeWithdrawnLogins()
 }
 
 // closeDistrusted cuts the connections whose CA has left the profile. Only a reload calls it, so that

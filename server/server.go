@@ -79,6 +79,7 @@ type Server struct {
 	drain     drainState
 	state     stateFile
 	shared    sharedExchange
+	roster    rosterState
 	profiles  *profileSet
 	certified certifiedPeers
 	logins    passwordLogins
@@ -99,7 +100,8 @@ type Server struct {
 
 	reloading     chan struct{}  // a lock that guards the fields below; see lockReload
 	current       *config.Config // the configuration that was applied last
-	unimplemented []string       // the unimplemented settings that the last warning listed
+	uplinks       uplinkState
+	unimplemented []string // the unimplemented settings that the last warning listed
 
 	terms listenerTerms
 
@@ -217,7 +219,7 @@ func (s *Server) applyConfig() error {
 	s.policy.OnChange(s.router.ReviewAdmissions)
 	s.autoLinks = linkroute.NewAutoLinks(s.router)
 	s.monitor = web.NewMonitor(s.router, s.notReadyReasons)
-	s.monitor.Samples, s.monitor.Stalled = s.samples, s.checkStalled
+	s.monitor.Samples, s.monitor.Stalled, s.monitor.Fleet = s.samples, s.checkStalled, fleetMonitor{s}
 	s.router.SetProtocolTrace(s.logs.Enabled(logging.Protocol, logging.Trace))
 	s.logRouterStart(rt)
 	s.loadState(keepsID)
@@ -228,6 +230,8 @@ func (s *Server) applyConfig() error {
 	if err := s.agent.LoadObjects(); err != nil {
 		return err
 	}
+	agentServer{s}.SetRoster(s.cfg.Roster())
+	s.applyRoster(s.cfg)
 	for _, e := range s.cfg.Of("sslProfile") { // before the brokers, whose cluster members connect at once
 		if err := s.CreateProfile(e); err != nil {
 			return err
@@ -336,6 +340,7 @@ func (s *Server) Run(ctx context.Context) error {
 		case <-retry.C:
 			s.bindAll()
 			s.closeRevoked()
+			s.forgetRetired()
 		case now := <-watch.C:
 			s.checkProfiles(now)
 		}

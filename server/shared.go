@@ -2,7 +2,7 @@ package server
 
 import (
 	"crypto/rand"
-	"path/filepath"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,7 +31,6 @@ type sharedExchange struct {
 
 	// Guarded by Server.reloading.
 	subscribed bool // since the router first had a sharedConfiguration section
-	sources    []string
 	stored     sharedCopy
 	adopted    *config.SharedText // the last text that was taken from a store
 	fromFile   *config.SharedText // the last text that was accepted from the router's file; written with mu too
@@ -43,14 +42,19 @@ type sharedExchange struct {
 	copyFailedAt time.Time  // when the last write of the copy has failed; zero if it has succeeded
 	fileRefusal  string     // why the last reload has refused the router's shared file
 
-	source  *shared.Source[followerPath] // nil unless the router serves its file
-	offer   shared.Reply                 // what it serves
+	source  *shared.Source[followerPath] // nil unless the router serves a text
+	offer   *shared.Offer                // what it serves
 	answers []shared.Answer[followerPath]
 
 	follower  *shared.Follower // nil unless the router follows
+	sources   []string         // those of its configuration and text
+	claimants map[string]int64 // at a hub, the serials of the other hubs that have asked with a newer text
 	requestID string
 	arrived   *shared.Reply // the newest text that the goroutine has not taken yet
 }
+
+// maxClaimants bounds sharedExchange.claimants.
+const maxClaimants = 64
 
 // A followerPath is how a source reaches a follower.
 type followerPath struct {
@@ -68,54 +72,110 @@ func (x *sharedExchange) notify() {
 	}
 }
 
-// configureShared makes the router a source, a follower or neither, as the configuration in force
+// configureShared makes the router a source, a follower, both or neither, as the configuration in force
 // says. The caller holds s.reloading.
 func (s *Server) configureShared(cfg *config.Config) {
-	x, sources := &s.shared, cfg.SharedSources()
+	x := &s.shared
 	configured := cfg.SharedConfiguration() != nil
 	if configured && !x.subscribed { // a router without the section does not subscribe, so its address table is that of 1.19
 		x.subscribed = true
 		s.router.Subscribe(access.Configuration, true, s.receiveShared)
 	}
+	s.applyRoster(cfg)
 	fromFile := x.fromFile
-	if len(sources) > 0 || !configured {
+	if cfg.Follows() || !configured {
 		fromFile = nil
 	} else if cfg.Shared != x.adopted {
 		fromFile = cfg.Shared
 	}
-	var offer shared.Reply
-	if t := fromFile; t != nil && s.mode() == router.Interior { // a store's text is not served: it may be from another network
-		offer = shared.Reply{Source: cfg.Router().Str("id"), Version: shared.VersionOf(t), Name: filepath.Base(t.Name), Packed: shared.Pack(t)}
+	served := fromFile // a source does not serve a store's text, which may be from another network
+	if cfg.IsHub() && cfg.Follows() {
+		served = cfg.Shared
+	} else if s.mode() != router.Interior {
+		served = nil
 	}
 	x.mu.Lock()
-	x.configured, x.fromFile, x.offer = configured, fromFile, offer
+	x.configured, x.fromFile = configured, fromFile
 	x.inForce.Store(cfg.Shared)
-	switch {
-	case offer.Packed == nil:
-		x.source, x.answers = nil, nil
-	case x.source == nil:
-		x.source = &shared.Source[followerPath]{}
-		fallthrough
-	default:
-		x.source.Publish(offer.Version, len(offer.Packed))
-	}
-	switch {
-	case len(sources) == 0:
-		x.follower = nil
-	case slices.Equal(sources, x.sources):
-		x.follower.Applied(shared.VersionOf(cfg.Shared))
-	default:
-		x.follower, x.requestID = shared.NewFollower(sources, shared.VersionOf(cfg.Shared)), rand.Text()
-	}
-	x.sources = sources
+	x.serve(cfg.Router().Str("id"), served)
+	x.follow(cfg)
 	x.mu.Unlock()
-	if len(sources) == 0 || cfg.Shared != nil {
+	if !cfg.Follows() || cfg.Shared != nil {
 		x.hold.release()
 	}
 	if fault := x.describeOverriddenFile(); fault != "" {
 		s.logf(logging.Server, logging.Warning, "The router %s", fault)
 	}
 	x.notify()
+}
+
+// serve makes the router a source of t, or no source if t is nil. The caller holds x.mu.
+func (x *sharedExchange) serve(id string, t *config.SharedText) {
+	if t == nil {
+		x.source, x.offer, x.answers = nil, nil, nil
+		return
+	}
+	if x.source == nil {
+		x.source = &shared.Source[followerPath]{}
+	}
+	if x.offer == nil || x.offer.Text() != t {
+		offer := shared.NewOffer(id, t)
+		x.offer = offer
+		x.source.Publish(shared.VersionOf(t), func(to followerPath) int { return len(offer.For(to.request.ReplyTo).Packed) })
+	}
+}
+
+// follow makes the router a follower, or none, as cfg says. The caller holds x.mu.
+func (x *sharedExchange) follow(cfg *config.Config) {
+	role, sources := shared.Unlisted, cfg.SharedSources()
+	if cfg.Roster() != nil {
+		sources = slices.DeleteFunc(slices.Concat(sources, cfg.Shared.Roster().HubIDs()), func(id string) bool { return id == cfg.Router().Str("id") })
+		if role = shared.Hub; cfg.IsSite() {
+			role = shared.Site
+		}
+	}
+	switch {
+	case !cfg.Follows():
+		x.follower = nil
+	case x.follower != nil && x.follower.Role == role && (role != shared.Unlisted || slices.Equal(sources, x.sources)):
+		x.follower.Applied(shared.VersionOf(cfg.Shared))
+	default:
+		x.follower, x.requestID = shared.NewFollower(sources, shared.VersionOf(cfg.Shared)), rand.Text()
+		x.follower.Role = role
+	}
+	x.sources = sources
+}
+
+// updateSources gives a hub or site its present sources, and returns the router's role. A site also asks the hubs that
+// it has reached, and a hub those that have a newer text, because neither may have a text that lists them.
+func (s *Server) updateSources() shared.Role {
+	x, reached := &s.shared, []string(nil)
+	if s.mode() == router.Edge {
+		reached = s.reachedHubs()
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.follower == nil || x.follower.Role == shared.Unlisted {
+		return shared.Unlisted
+	}
+	maps.DeleteFunc(x.claimants, func(_ string, serial int64) bool { return serial <= x.follower.Held().Serial })
+	x.follower.SetSources(slices.Compact(slices.Sorted(slices.Values(slices.Concat(x.sources, reached, slices.Collect(maps.Keys(x.claimants)))))))
+	return x.follower.Role
+}
+
+// noteClaim makes a hub ask the sender of a request, if that is a hub with a newer text. The caller holds x.mu.
+func (x *sharedExchange) noteClaim(q *shared.Request) {
+	id := shared.RouterOf(q.ReplyTo)
+	if x.follower == nil || x.follower.Role != shared.Hub || q.Serial <= x.follower.Held().Serial || q.ReplyTo != access.InteriorConfiguration(id) {
+		return
+	}
+	if x.claimants == nil {
+		x.claimants = map[string]int64{}
+	}
+	if len(x.claimants) < maxClaimants {
+		x.claimants[id] = q.Serial
+	}
+	x.follower.AskSoon(id, q.Serial)
 }
 
 // withFollower calls f if the router follows, and has the goroutine send what is then due.
@@ -126,6 +186,14 @@ func (x *sharedExchange) withFollower(f func(*shared.Follower)) {
 		f(x.follower)
 		x.notify()
 	}
+}
+
+// winsTie reports whether the router is a hub that must raise the serial of its text; see [shared.Follower.WinsTie].
+func (x *sharedExchange) winsTie() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	t := x.inForce.Load()
+	return x.follower != nil && x.follower.Role == shared.Hub && t != nil && !t.HasVersion() && x.follower.WinsTie()
 }
 
 // reconnected reports that a connector has reached another router.
@@ -140,16 +208,19 @@ func (s *Server) receiveShared(q *router.Request) {
 	defer x.mu.Unlock()
 	defer x.notify()
 	if x.follower != nil {
-		if r := shared.DecodeReply(q.Message, x.requestID); r != nil && slices.Contains(x.sources, r.Source) {
+		if r := shared.DecodeReply(q.Message, x.requestID); r != nil && x.follower.HasSource(r.Source) {
 			x.follower.Heard(r, time.Now())
 			if r.Packed != nil && (x.arrived == nil || r.Serial > x.arrived.Serial) {
 				x.arrived = r
 			}
+			return
 		}
-		return
 	}
 	request := shared.DecodeRequest(q.Message)
-	if x.source == nil || request == nil || len(x.answers) >= shared.MaxFollowers {
+	if request == nil {
+		return
+	}
+	if x.noteClaim(request); x.source == nil || len(x.answers) >= shared.MaxFollowers {
 		return
 	}
 	if send, refusal := q.ReplyPath(request.ReplyTo); refusal == nil {
@@ -175,7 +246,13 @@ func (s *Server) exchangeShared() {
 			unlock()
 		}
 		s.retrySharedCopy()
+		role := s.updateSources()
 		s.sendDueShared()
+		if x.winsTie() {
+			s.breakTie()
+		} else if role == shared.Site {
+			s.proveHubs()
+		}
 		var tick <-chan time.Time
 		if active {
 			tick = time.After(sharedTick)
@@ -201,6 +278,9 @@ func (s *Server) sendDueShared() {
 	}
 	if x.follower != nil && x.arrived == nil {
 		asks = x.follower.Due(time.Now())
+		if x.follower.Role == shared.Hub {
+			request.Serial = x.follower.Held().Serial
+		}
 	}
 	x.mu.Unlock()
 	if s.mode() == router.Edge {
@@ -212,7 +292,8 @@ func (s *Server) sendDueShared() {
 		s.router.Send(to, request.Encode(to))
 	}
 	for _, a := range answers {
-		reply, to := offer, a.To.request.ReplyTo
+		to := a.To.request.ReplyTo
+		reply := offer.For(to)
 		reply.ID, reply.Announcement = a.To.request.ID, a.Announcement
 		if !a.WithText {
 			reply.Packed = nil

@@ -42,18 +42,24 @@ func (s *Server) takeSharedText(r *shared.Reply) {
 	s.adoptStoredText(storedText{}) // a store may have another text with that serial
 }
 
-// applySharedText checks, stores and applies a newer text, in that order. conflict says that an error
-// is about the router's running entities, and not about its own file. The caller holds s.reloading.
+// mergeSharedText returns the configuration that a newer text gives the router, and what applying that would do.
+// conflict says that an error is about the router's running entities, and not about its own file. The caller holds s.reloading.
+func (s *Server) mergeSharedText(text *config.SharedText, stores []storedText) (cfg *config.Config, forecast management.Reload, conflict bool, err error) {
+	if cfg, err = s.current.WithShared(text); err != nil {
+		return nil, forecast, false, err
+	}
+	if cfg, err = s.keepingStoredTexts(cfg, stores); err == nil {
+		forecast, err = s.agent.PlanReload(cfg)
+	}
+	return cfg, forecast, true, err
+}
+
+// applySharedText checks, stores and applies a newer text, in that order. conflict is as for mergeSharedText.
+// The caller holds s.reloading.
 func (s *Server) applySharedText(text *config.SharedText, origin string, stores []storedText) (conflict bool, err error) {
-	cfg, err := s.current.WithShared(text)
+	cfg, _, conflict, err := s.mergeSharedText(text, stores)
 	if err != nil {
-		return false, err
-	}
-	if cfg, err = s.keepingStoredTexts(cfg, stores); err != nil {
-		return true, err
-	}
-	if _, err = s.agent.PlanReload(cfg); err != nil {
-		return true, err
+		return conflict, err
 	}
 	s.logf(logging.Server, logging.Notice, "Applying serial %d of the shared file, from %s", text.Serial, origin)
 	s.logSharedWarnings(s.current, cfg)
@@ -148,7 +154,7 @@ func (s *Server) adoptStoredText(opening storedText) {
 			break
 		}
 		origin, before := "the store of broker "+t.broker, x.adopted
-		text, err := config.ParseShared(t.text.Name, t.text.Data)
+		text, err := t.text.Reparsed()
 		if err == nil {
 			x.adopted = text
 			_, err = s.applySharedText(text, origin, stores)
@@ -227,6 +233,10 @@ func isLocatedIn(err error, path string) bool {
 // withSharedForReload returns a reloaded own file merged with its shared text: the file of a source,
 // or a follower's text in force. The caller holds s.reloading.
 func (s *Server) withSharedForReload(own *config.Config) (*config.Config, error) {
+	own, err := s.uplinks.withProvenHubs(own)
+	if err != nil {
+		return nil, err
+	}
 	section, held := own.SharedConfiguration(), s.current.Shared
 	switch {
 	case section == nil:

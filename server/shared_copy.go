@@ -27,17 +27,26 @@ type sharedCopy struct {
 	foreign bool           // that file was written by a later release, and must not be replaced
 }
 
-// findSharedCopy returns a follower's copy, and the text with the highest serial in it. The text is
-// nil if there is none, and the error then says why an existing file is unusable. The copy lies in a
-// dataDir if possible, so that it is lost or restored together with the queues that it defines.
-func findSharedCopy(cfg *config.Config, defaultDir string) (c sharedCopy, text *config.SharedText, err error) {
+const sharedSuffix = ".shared"
+
+// sharedCopyPaths returns the places for a follower's copy, best first. The copy lies in a dataDir if possible, so
+// that it is lost or restored together with the queues that it defines.
+func sharedCopyPaths(cfg *config.Config, defaultDir string) []string {
 	paths := statePaths(cfg, defaultDir)
 	if cfg.Router().Str(attrStateDir) != "" {
 		stores := len(slices.DeleteFunc(cfg.Of("broker"), func(b *config.Entity) bool { return b.Str("dataDir") == "" }))
 		paths = slices.Concat(paths[1:1+stores], paths[:1], paths[1+stores:])
 	}
 	for i, path := range paths {
-		path = strings.TrimSuffix(path, stateSuffix) + ".shared"
+		paths[i] = strings.TrimSuffix(path, stateSuffix) + sharedSuffix
+	}
+	return paths
+}
+
+// findSharedCopy returns a follower's copy, and the text with the highest serial in it. The text is
+// nil if there is none, and the error then says why an existing file is unusable.
+func findSharedCopy(cfg *config.Config, defaultDir string) (c sharedCopy, text *config.SharedText, err error) {
+	for i, path := range sharedCopyPaths(cfg, defaultDir) {
 		c.paths = append(c.paths, path)
 		var found *config.SharedText
 		content, fault := safefile.Read(path, shared.MaxCopySize)
@@ -63,7 +72,11 @@ func findSharedCopy(cfg *config.Config, defaultDir string) (c sharedCopy, text *
 // withSharedFile validates all of the shared file at path, and merges it with a router's own. The
 // warnings include those about the sections for other routers.
 func withSharedFile(own *config.Config, path string) (*config.Config, error) {
-	text, err := config.ReadShared(path)
+	return withSharedRead(own, path, config.ReadShared)
+}
+
+func withSharedRead(own *config.Config, path string, read func(string) (*config.SharedText, error)) (*config.Config, error) {
+	text, err := read(path)
 	if err != nil {
 		return own, err
 	}
@@ -103,12 +116,16 @@ func withStartingText(own *config.Config, stateDir string) (cfg *config.Config, 
 // copy, which may be in stateDir (see [Options]). note says that a follower has no usable copy. The
 // results are otherwise like those of [config.Load].
 func WithShared(own *config.Config, path, stateDir string) (cfg *config.Config, note string, err error) {
+	if path != "" && own.Roster() != nil && own.SharedConfiguration().IsOfRoster() {
+		cfg, err = withSharedRead(own, path, config.ReadSharedForCheck)
+		return cfg, "", err
+	}
 	if path != "" {
 		cfg, err = withSharedFile(own, path)
 		return cfg, "", err
 	}
 	cfg, _, unusable, err := withStartingText(own, stateDir)
-	if len(own.SharedSources()) > 0 && cfg == own {
+	if own.Follows() && cfg == own {
 		note = cmp.Or(unusable, errors.New("the router has no copy of the shared file")).Error() +
 			", so clients would wait until it is fetched; to check a shared file, use --shared"
 	}
@@ -119,9 +136,17 @@ func WithShared(own *config.Config, path, stateDir string) (cfg *config.Config, 
 // without the text, and holds its clients.
 func (s *Server) loadShared() error {
 	x := &s.shared
+	if err := s.uplinks.load(s.cfg, s.opts.StateDir); err != nil {
+		s.logf(logging.Server, logging.Warning, "%v", err)
+	}
+	own, err := s.uplinks.withProvenHubs(s.cfg)
+	if err != nil {
+		return err
+	}
+	s.cfg = own
 	cfg, stored, unusable, err := withStartingText(s.cfg, s.opts.StateDir)
 	x.stored = stored
-	switch follows := len(s.cfg.SharedSources()) > 0; {
+	switch follows := s.cfg.Follows(); {
 	case err != nil && !follows:
 		return err
 	case err != nil:
@@ -142,7 +167,7 @@ func (s *Server) loadShared() error {
 // failure is a problem, but does not keep the text from being applied. The caller holds s.reloading.
 func (s *Server) updateSharedCopy(cfg *config.Config) {
 	x, text := &s.shared, cfg.Shared
-	switch follows := len(cfg.SharedSources()) > 0; {
+	switch follows := cfg.Follows(); {
 	case follows && text == nil && !x.stored.written: // an unusable copy may become usable again
 		return
 	case !follows:

@@ -77,8 +77,12 @@ func (s *Server) holdLinks() {
 // logHold says why clients wait, if they do. The caller holds s.reloading.
 func (s *Server) logHold() {
 	if s.shared.hold.active() {
+		from := strings.Join(s.cfg.SharedSources(), " or ")
+		if s.cfg.IsHub() {
+			from = cmp.Or(from, "qdmanage apply or another hub")
+		}
 		s.logf(logging.Server, logging.Warning, "Clients wait until the shared file has arrived from %s: %s",
-			strings.Join(s.cfg.SharedSources(), " or "), cmp.Or(s.shared.copyFault, "this router has no copy"))
+			cmp.Or(from, "a hub"), cmp.Or(s.shared.copyFault, "this router has no copy"))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/internal/problem"
+	"qdrouter/management"
 	"qdrouter/server/internal/shared"
 	"qdrouter/web"
 )
@@ -14,11 +15,13 @@ import (
 // serial returns the serial of the text in force, or 0.
 func (x *sharedExchange) serial() int64 { return shared.VersionOf(x.inForce.Load()).Serial }
 
-// isConfigured reports whether the router has a sharedConfiguration section.
-func (x *sharedExchange) isConfigured() bool {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.configured
+// version returns the version in force, which for a site has the newest serial that has left its excerpt unchanged.
+// The caller holds x.mu.
+func (x *sharedExchange) version() shared.Version {
+	if x.follower != nil {
+		return x.follower.Held()
+	}
+	return shared.VersionOf(x.inForce.Load())
 }
 
 // describeOverriddenFile says that a store's text is in force instead of the router's shared file, or
@@ -33,6 +36,16 @@ func (x *sharedExchange) describeOverriddenFile() string {
 // sharedProblems returns why the router may lack the newest shared text, the most specific first.
 func (s *Server) sharedProblems() (all []problem.Problem) {
 	x, id := &s.shared, s.cfg.Router().Str("id")
+	if t := x.inForce.Load(); t != nil && s.roster.isHub.Load() {
+		if fault := s.hubFault(t); fault != "" {
+			severity := problem.Warning
+			if t.Roster() != nil && !t.Roster().IsHub(id) { // it is being taken out of service
+				severity = problem.Info
+			}
+			all = append(all, problem.SharedConfiguration.New(severity, id+" hub", "The hub %s cannot serve the sites of the shared file, because %s", id, fault).
+				Advising("correct the hubs section of the shared file, or this router's roster section"))
+		}
+	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if fault := cmp.Or(x.fileRefusal, x.describeOverriddenFile()); fault != "" {
@@ -54,21 +67,36 @@ func (s *Server) sharedProblems() (all []problem.Problem) {
 		missing := problem.SharedConfiguration.New(problem.Critical, id+" missing", "Router %s has no shared file, and %s", id, effect)
 		if len(all) > 0 {
 			missing.Remedy = all[0].Remedy
+		} else if x.follower.Role == shared.Hub {
+			missing.Remedy = "run qdmanage apply with the shared file, or connect this hub to one that has it"
 		}
 		all = append(all, missing)
 	}
 	return all
 }
 
-// SharedStatus returns the serial of the shared text in force, or 0, and why the router may lack the
-// newest one, or "". configured is false for a router without a sharedConfiguration section.
-func (s *Server) SharedStatus() (serial int64, fault string, configured bool) {
+// SharedReport returns the state of the router's shared text. Its fault omits the sections that are not applied.
+func (s *Server) SharedReport() (r management.SharedReport) {
 	for _, p := range slices.Backward(s.sharedProblems()) {
 		if p.Severity > problem.Info {
-			fault = p.Text
+			r.Fault = p.Text
 		}
 	}
-	return s.shared.serial(), fault, s.shared.isConfigured()
+	x := &s.shared
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	v := x.version()
+	r.IsConfigured, r.Serial, r.Digest = x.configured, v.Serial, v.Digest
+	if x.follower != nil {
+		r.Refused = x.follower.Refusal().Serial
+	}
+	return r
+}
+
+// SharedStatus returns the main parts of [Server.SharedReport].
+func (s *Server) SharedStatus() (serial int64, fault string, configured bool) {
+	r := s.SharedReport()
+	return r.Serial, r.Fault, r.IsConfigured
 }
 
 // sharedSamples returns the metrics of the rollout. They have only the class of a refusal, because
@@ -80,7 +108,7 @@ func (s *Server) sharedSamples() []web.Sample {
 	if !x.configured {
 		return nil
 	}
-	samples := []web.Sample{{Name: "qdr_shared_configuration_serial", Help: "serial of the shared file that the router has applied; 0 while it has none", Value: float64(x.serial())}}
+	samples := []web.Sample{{Name: "qdr_shared_configuration_serial", Help: "serial of the shared file that the router has applied; 0 while it has none", Value: float64(x.version().Serial)}}
 	if x.follower == nil || x.follower.Refusal().Serial == 0 {
 		return samples
 	}

@@ -62,21 +62,28 @@ func (v visibleTables) addresses() []router.AddressInfo {
 // maxDetailed limits the links or connections in one scrape. The oldest are kept.
 const maxDetailed = 20_000
 
-// serveDetailed serves /metrics/detailed?family=link&family=connection.
-func (s *Site) serveDetailed(w http.ResponseWriter, r *http.Request) {
+// authorizeDetails returns the rights of a request for more than /metrics shows. If it refuses the client, it has
+// written the response.
+func (s *Site) authorizeDetails(w http.ResponseWriter, r *http.Request) (may access.Permissions, ok bool) {
 	if s.withholdsNames(r) {
 		http.Error(w, "detailed metrics need metrics: yes in the listener's section. Without it, a listener for routers serves none, "+
 			"and one on loopback serves them only by IP address or as localhost", http.StatusForbidden)
+		return may, false
+	}
+	if s.o.Authorizer == nil {
+		return access.All, true
+	}
+	return s.o.Authorizer.Authorize(w, r)
+}
+
+// serveDetailed serves /metrics/detailed?family=link&family=connection.
+func (s *Site) serveDetailed(w http.ResponseWriter, r *http.Request) {
+	may, ok := s.authorizeDetails(w, r)
+	if !ok {
 		return
 	}
 	m := s.o.Monitor
-	v := visibleTables{m.router, access.All}
-	if s.o.Authorizer != nil {
-		var ok bool
-		if v.may, ok = s.o.Authorizer.Authorize(w, r); !ok {
-			return
-		}
-	}
+	v := visibleTables{m.router, may}
 	asked := slices.Compact(slices.Sorted(slices.Values(r.URL.Query()["family"])))
 	known := strings.Join(slices.Sorted(maps.Keys(detailedFamilies)), ", ")
 	if len(asked) == 0 || slices.ContainsFunc(asked, func(name string) bool { return detailedFamilies[name] == nil }) {

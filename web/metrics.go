@@ -11,7 +11,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 
 	"qdrouter/router"
@@ -171,12 +170,12 @@ func toFamilies(samples []Sample) (all []*dto.MetricFamily) {
 	return all
 }
 
-// newMetrics returns the /metrics handler. It serves one snapshot of the router's statistics, followed by the collectors' metrics
+// newGatherer returns the source of /metrics. It gives one snapshot of the router's statistics, followed by the collectors' metrics
 // (WEB 2.3, 2.7). Unless named is set, it omits the metrics whose labels name addresses, queues, brokers or routers.
-func (m *Monitor) newMetrics(named bool) http.Handler {
+func (m *Monitor) newGatherer(named bool) prometheus.Gatherer {
 	more := prometheus.NewRegistry()
 	more.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	gather := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		stats, err := queryCore(m, "stats", m.router.Stats)
 		if err != nil {
 			return nil, err
@@ -201,5 +200,4 @@ func (m *Monitor) newMetrics(named bool) http.Handler {
 		others, err := more.Gather()
 		return append(all, others...), err
 	})
-	return m.scrapes.wrap(promhttp.HandlerFor(gather, promhttp.HandlerOpts{}))
 }

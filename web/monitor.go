@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/singleflight"
 
 	"qdrouter/router"
@@ -22,11 +24,14 @@ type Monitor struct {
 	// Stalled returns an error if a part of the router other than the core is stuck. It is optional, and set before the first
 	// request.
 	Stalled func() error
+	// Fleet is set before the first request.
+	Fleet Fleet
 
 	router    *router.Router
 	missing   func() []string
-	metrics   http.Handler // serves /metrics with names
-	totals    http.Handler // serves it without
+	named     prometheus.Gatherer // the metrics with names
+	metrics   http.Handler        // serves /metrics with names
+	totals    http.Handler        // serves it without
 	scrapes   scrapeLimiter
 	timeout   time.Duration // coreTimeout, except in tests
 	parseSlot chan struct{} // semaphore, held while one connection's request header is parsed
@@ -37,7 +42,9 @@ type Monitor struct {
 // NewMonitor returns a monitor. missing lists the reasons why the router is not ready for clients, one per line.
 func NewMonitor(r *router.Router, missing func() []string) *Monitor {
 	m := &Monitor{router: r, missing: missing, timeout: coreTimeout, parseSlot: make(chan struct{}, 1)}
-	m.metrics, m.totals = m.newMetrics(true), m.newMetrics(false)
+	m.named = m.newGatherer(true)
+	m.metrics = m.scrapes.wrap(promhttp.HandlerFor(m.named, promhttp.HandlerOpts{}))
+	m.totals = m.scrapes.wrap(promhttp.HandlerFor(m.newGatherer(false), promhttp.HandlerOpts{}))
 	return m
 }
 

@@ -38,6 +38,10 @@ func (s *Site) withholdsNames(r *http.Request) bool {
 
 // serveMetrics serves /metrics. A client that may see no names gets the totals.
 func (s *Site) serveMetrics(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Has("router") {
+		s.serveForwarded(w, r)
+		return
+	}
 	named := !s.withholdsNames(r)
 	if s.o.Names == NamesForUsers {
 		named = hasCredentials(r) && s.o.Authorizer.Permits(r)

@@ -80,6 +80,7 @@ func New(o Options) *Site {
 	if o.Metrics {
 		page("/metrics", http.HandlerFunc(s.serveMetrics))
 		pages.HandleFunc("/metrics/detailed", s.serveDetailed)
+		pages.HandleFunc("/targets", s.serveTargets)
 	}
 	if o.Console != nil {
 		page("/console/", http.StripPrefix("/console", o.Console))

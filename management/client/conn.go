@@ -248,10 +248,18 @@ func (l *agentLinks) checkRouterExists(ctx context.Context) error {
 	return &StatusError{StatusNotFound, fmt.Sprintf("no router %s in the network; known routers: %s", id, strings.Join(routers, ", "))}
 }
 
+type patienceKey struct{}
+
+// WithPatience returns a context in which each step may take that long, even if the connection's timeout is shorter.
+func WithPatience(ctx context.Context, least time.Duration) context.Context {
+	return context.WithValue(ctx, patienceKey{}, least)
+}
+
 // runStep runs one blocking step with the connection's timeout. It returns any error as a Failure, or the context's error if the
 // caller has cancelled. doing names the step in a timeout error.
 func (c *Conn) runStep(ctx context.Context, doing string, f func(context.Context) error) error {
-	limited, end := c.steps.begin(ctx, c.opts.Timeout)
+	patience, _ := ctx.Value(patienceKey{}).(time.Duration)
+	limited, end := c.steps.begin(ctx, max(c.opts.Timeout, patience))
 	err := f(limited)
 	defer end(err == nil)
 	var netErr net.Error

@@ -50,6 +50,34 @@ func (m Map) With(key string, value any) Map {
 	return append(m, Entry{key, value})
 }
 
+// Number returns the integer under key, or 0.
+func (m Map) Number(key string) int64 {
+	switch v, _ := m.Get(key); n := v.(type) {
+	case int64:
+		return n
+	case uint64:
+		return int64(n)
+	}
+	return 0
+}
+
+// Texts returns the strings in the list under key.
+func (m Map) Texts(key string) []string { return itemsOf[string](m, key) }
+
+// Maps returns the maps in the list under key.
+func (m Map) Maps(key string) []Map { return itemsOf[Map](m, key) }
+
+func itemsOf[T any](m Map, key string) (items []T) {
+	v, _ := m.Get(key)
+	list, _ := v.([]any)
+	for _, item := range list {
+		if item, ok := item.(T); ok {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
 func (m Map) index(key string) int {
 	return slices.IndexFunc(m, func(e Entry) bool { return e.Key == key })
 }

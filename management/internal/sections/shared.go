@@ -15,20 +15,22 @@ type storedText struct {
 	Digest string `json:"digest"`
 	Name   string `json:"name"`
 	Data   []byte `json:"data"`
+
+	Retired []config.Retirement `json:"retired,omitempty"`
 }
 
 func toStored(t *config.SharedText) storedText {
 	if t == nil {
 		return storedText{}
 	}
-	return storedText{t.Serial, t.Digest, t.Name, t.Data}
+	return storedText{t.Serial, t.Digest, t.Name, t.Data, t.Retired}
 }
 
 func (t storedText) text() *config.SharedText {
 	if t.Serial == 0 {
 		return nil
 	}
-	return &config.SharedText{Serial: t.Serial, Digest: t.Digest, Name: t.Name, Data: t.Data}
+	return &config.SharedText{Serial: t.Serial, Digest: t.Digest, Name: t.Name, Data: t.Data, Retired: t.Retired}
 }
 
 // StoredText returns the shared text in a record, or nil.

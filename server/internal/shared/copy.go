@@ -2,6 +2,7 @@ package shared
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -9,18 +10,24 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A follower's copy has one line of header, followed by the text as the source has read it.
+// A follower's copy has one line of header, followed by the text as the source has read it. A text without a
+// version section has format 2, in which a line with its retirements in JSON precedes the text.
 const (
-	copyVersion = 1
-	copyHeader  = "# qdrouter shared configuration, format %d serial %d digest %s name %q"
+	versionedCopy = 1
+	numberedCopy  = 2
+	copyHeader    = "# qdrouter shared configuration, format %d serial %d digest %s name %q"
 
 	// MaxCopySize bounds the size of a copy.
-	MaxCopySize = config.MaxSharedSize + 4<<10
+	MaxCopySize = maxReplySize
 )
 
 // EncodeCopy returns the content of the file in which a follower keeps t.
 func EncodeCopy(t *config.SharedText) []byte {
-	return append(fmt.Appendf(nil, copyHeader+"\n", copyVersion, t.Serial, t.Digest, t.Name), t.Data...)
+	if t.HasVersion() {
+		return append(fmt.Appendf(nil, copyHeader+"\n", versionedCopy, t.Serial, t.Digest, t.Name), t.Data...)
+	}
+	retired, _ := json.Marshal(t.Retired) // strings only
+	return append(fmt.Appendf(nil, copyHeader+"\n%s\n", numberedCopy, t.Serial, t.Digest, t.Name, retired), t.Data...)
 }
 
 // DecodeCopy is the inverse of [EncodeCopy]. For the copy of a later release, the error matches
@@ -31,11 +38,17 @@ func DecodeCopy(content []byte) (*config.SharedText, error) {
 	var v Version
 	var name string
 	_, err := fmt.Sscanf(string(header), copyHeader, &version, &v.Serial, &v.Digest, &name)
-	if newer := format.Check("it", version, copyVersion); newer != nil {
+	if newer := format.Check("it", version, numberedCopy); newer != nil {
 		return nil, newer
 	}
 	if err != nil {
 		return nil, errors.New("its first line is damaged")
 	}
-	return parse(name, data, v)
+	var retired []config.Retirement
+	if version == numberedCopy {
+		if header, data, _ = bytes.Cut(data, []byte("\n")); json.Unmarshal(header, &retired) != nil {
+			return nil, errors.New("its second line is damaged")
+		}
+	}
+	return parse(name, data, v, retired)
 }

@@ -25,6 +25,9 @@ var (
 
 // A Follower decides when a router asks its sources, and which text it takes.
 type Follower struct {
+	// Role selects the wording of the problems.
+	Role Role
+
 	held    Version
 	sources []*sourceState
 
@@ -33,6 +36,16 @@ type Follower struct {
 	fetchingSince time.Time     // the time of the first fetch since the last text arrived; zero = none
 	fetches       int           // the number of fetches since the last text arrived
 }
+
+// A Role is the part that a follower has in a roster.
+type Role uint8
+
+// The roles.
+const (
+	Unlisted Role = iota // the router has no roster section
+	Site
+	Hub
+)
 
 // A sourceState is what a follower knows of one source.
 type sourceState struct {
@@ -54,10 +67,72 @@ type Refusal struct {
 // NewFollower returns a follower of the routers with these ids. It has applied held.
 func NewFollower(sources []string, held Version) *Follower {
 	f := &Follower{held: held}
-	for _, id := range sources {
-		f.sources = append(f.sources, &sourceState{id: id})
-	}
+	f.SetSources(sources)
 	return f
+}
+
+// SetSources replaces the sources, and keeps what is known of those that stay.
+func (f *Follower) SetSources(ids []string) {
+	former := f.sources
+	f.sources = nil
+	for _, id := range ids {
+		if i := slices.IndexFunc(former, func(s *sourceState) bool { return s.id == id }); i >= 0 {
+			f.sources = append(f.sources, former[i])
+		} else {
+			f.sources = append(f.sources, &sourceState{id: id})
+		}
+	}
+}
+
+// HasSource reports whether the router with this id is a source.
+func (f *Follower) HasSource(id string) bool {
+	return slices.ContainsFunc(f.sources, func(s *sourceState) bool { return s.id == id })
+}
+
+// Held returns the version in force. That of an excerpt has the highest serial under which a source has offered it.
+func (f *Follower) Held() Version { return f.held }
+
+// HighestSerial returns the highest serial that the follower has, or that a source has offered.
+func (f *Follower) HighestSerial() int64 {
+	highest := f.held.Serial
+	for _, s := range f.sources {
+		highest = max(highest, s.offered.Serial)
+	}
+	return highest
+}
+
+// Ahead returns the id of a source that still answers, and has a newer text that the follower will fetch, or "".
+func (f *Follower) Ahead(now time.Time) string {
+	for _, s := range f.sources {
+		if f.Wants(s.offered) && s.silentFor(now) < refetch.First {
+			return s.id
+		}
+	}
+	return ""
+}
+
+// WinsTie reports whether a source offers another text under the follower's serial, whose digest is lower. A hub
+// then raises the serial of its own text, so that every router prefers it.
+func (f *Follower) WinsTie() bool {
+	return f.HighestSerial() == f.held.Serial && slices.ContainsFunc(f.sources, func(s *sourceState) bool {
+		return s.offered.Serial == f.held.Serial && s.offered.Digest < f.held.Digest
+	})
+}
+
+// ForgetOffers forgets what the sources have offered, until they answer again.
+func (f *Follower) ForgetOffers() {
+	for _, s := range f.sources {
+		s.offered = Version{}
+	}
+}
+
+// AskSoon makes the follower ask a source at once, if that says that it has a higher serial than it has offered.
+func (f *Follower) AskSoon(source string, serial int64) {
+	for _, s := range f.sources {
+		if s.id == source && serial > s.offered.Serial {
+			s.askAt, s.pause = time.Time{}, 0
+		}
+	}
 }
 
 // An Ask is a request that is due.
@@ -113,6 +188,9 @@ func (f *Follower) Heard(r *Reply, now time.Time) {
 			f.allowFetch()
 		}
 		s.offered, s.silentSince, s.pause, s.askAt = r.Version, time.Time{}, 0, now.Add(askInterval)
+		if r.IsExcerpt && r.Digest == f.held.Digest {
+			f.held.Serial = max(f.held.Serial, r.Serial)
+		}
 		if r.Announcement {
 			s.askAt = now
 		}
@@ -127,6 +205,9 @@ func (f *Follower) allowFetch() { f.fetchAt, f.fetchPause, f.fetches = time.Time
 
 // Applied records that a text is in force.
 func (f *Follower) Applied(v Version) {
+	if v.Digest == f.held.Digest {
+		v.Serial = max(v.Serial, f.held.Serial)
+	}
 	f.held, f.fetchingSince = v, time.Time{}
 	f.allowFetch()
 }

@@ -3,6 +3,7 @@ package shared
 import (
 	"bytes"
 	"compress/flate"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,14 +13,15 @@ import (
 	"qdrouter/internal/access"
 )
 
-// maxReplySize includes the annotations of the routers on the path.
-const maxReplySize = config.MaxSharedSize + 64<<10
+// maxReplySize includes the retirements, and the annotations of the routers on the path.
+const maxReplySize = 2 * config.MaxSharedSize
 
 // A Request asks a source for its version.
 type Request struct {
 	ReplyTo   string // the follower's own address for the shared file
 	ID        string // a random id, so that only a router that has seen the request can answer
 	WantsText bool
+	Serial    int64 // of the text of a hub that asks, so that a hub without a text learns where to get one
 }
 
 // A Reply is a source's answer or announcement.
@@ -28,13 +30,19 @@ type Reply struct {
 	Source string
 	Version
 	Announcement bool
-	Name         string // the shared file's name, if the reply has the text
-	Packed       []byte // the result of [Pack]; nil = the reply has no text
+	IsExcerpt    bool                // the text is an excerpt, which stays the same under a higher serial if its digest does
+	Retired      []config.Retirement // those of the text, if the reply has it
+	Name         string              // the shared file's name, if the reply has the text
+	Packed       []byte              // the result of [Pack]; nil = the reply has no text
 }
 
 // Encode returns the message for the address to.
 func (q *Request) Encode(to string) []byte {
-	return encode(amqp.Properties{To: amqp.Some(to), ReplyTo: amqp.Some(q.ReplyTo)}, amqp.Map{{Key: "id", Value: q.ID}, {Key: "wantsText", Value: q.WantsText}})
+	body := amqp.Map{{Key: "id", Value: q.ID}, {Key: "wantsText", Value: q.WantsText}}
+	if q.Serial > 0 {
+		body = append(body, amqp.MapEntry{Key: "held", Value: q.Serial})
+	}
+	return encode(amqp.Properties{To: amqp.Some(to), ReplyTo: amqp.Some(q.ReplyTo)}, body)
 }
 
 // Encode returns the message for the address to.
@@ -42,6 +50,13 @@ func (r *Reply) Encode(to string) []byte {
 	body := amqp.Map{{Key: "id", Value: r.ID}, {Key: "source", Value: r.Source}, {Key: "serial", Value: r.Serial}, {Key: "digest", Value: r.Digest}}
 	if r.Announcement {
 		body = append(body, amqp.MapEntry{Key: "announcement", Value: true})
+	}
+	if r.IsExcerpt {
+		body = append(body, amqp.MapEntry{Key: "excerpt", Value: true})
+	}
+	if r.Packed != nil && r.Retired != nil {
+		retired, _ := json.Marshal(r.Retired) // strings only
+		body = append(body, amqp.MapEntry{Key: "retired", Value: retired})
 	}
 	if r.Packed != nil {
 		body = append(body, amqp.MapEntry{Key: "name", Value: r.Name}, amqp.MapEntry{Key: "text", Value: r.Packed})
@@ -61,7 +76,7 @@ const maxFieldSize = 600
 // therefore cannot get the text through a router of Qpid Dispatch, which would pass its request on.
 func DecodeRequest(message []byte) *Request {
 	replyTo, body := decode(message, access.MaxConfigurationRequest)
-	q := &Request{ReplyTo: replyTo, ID: field[string](body, "id"), WantsText: field[bool](body, "wantsText")}
+	q := &Request{ReplyTo: replyTo, ID: field[string](body, "id"), WantsText: field[bool](body, "wantsText"), Serial: field[int64](body, "held")}
 	if q.ID == "" || len(q.ID)+len(q.ReplyTo) > maxFieldSize || !access.IsConfigurationOfOne(q.ReplyTo) {
 		return nil
 	}
@@ -78,6 +93,10 @@ func DecodeReply(message []byte, id string) *Reply {
 	r := &Reply{ID: field[string](body, "id"), Source: field[string](body, "source"),
 		Version:      Version{field[int64](body, "serial"), field[string](body, "digest")},
 		Announcement: field[bool](body, "announcement"), Name: field[string](body, "name"), Packed: field[[]byte](body, "text")}
+	r.IsExcerpt = field[bool](body, "excerpt")
+	if retired := field[[]byte](body, "retired"); retired != nil && json.Unmarshal(retired, &r.Retired) != nil {
+		return nil
+	}
 	if r.ID != id || r.Serial < 1 || replyTo != "" {
 		return nil
 	}
@@ -117,14 +136,14 @@ func (r *Reply) Text() (*config.SharedText, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the text cannot be decompressed: %w", err)
 	}
-	return parse(r.Name, data, r.Version)
+	return parse(r.Name, data, r.Version, r.Retired)
 }
 
 var errOtherVersion = errors.New("the text does not match its serial and checksum")
 
-// parse is [config.ParseShared] for a text whose version is known.
-func parse(name string, data []byte, v Version) (*config.SharedText, error) {
-	t, err := config.ParseShared(name, data)
+// parse is [config.ParseNumbered] for a text whose version is known.
+func parse(name string, data []byte, v Version, retired []config.Retirement) (*config.SharedText, error) {
+	t, err := config.ParseNumbered(name, data, v.Serial, retired)
 	if err == nil && VersionOf(t) != v {
 		return nil, errOtherVersion
 	}

@@ -119,14 +119,14 @@ func TestProblemsOfAFollower(t *testing.T) {
 
 func TestSourceAnnouncesUntilItIsAsked(t *testing.T) {
 	var s Source[string]
-	s.Publish(version(1), 100)
+	s.Publish(version(1), func(string) int { return 100 })
 	s.Asked("answers", "answers", false, start)
 	s.Asked("gone", "gone", false, start)
 	counts := map[string]int{}
 	for second := range 1000 {
 		switch second {
 		case 10:
-			s.Publish(version(2), 100)
+			s.Publish(version(2), func(string) int { return 100 })
 		case 21:
 			s.Asked("answers", "answers", false, at(second))
 		}
@@ -141,7 +141,7 @@ func TestSourceAnnouncesUntilItIsAsked(t *testing.T) {
 
 func TestSourceDoesNotRepeatATextAtOnce(t *testing.T) {
 	var s Source[int]
-	s.Publish(version(1), 100)
+	s.Publish(version(1), func(int) int { return 100 })
 	var sent []int
 	for second := range 8 {
 		s.Asked("eager", second, true, at(second))
@@ -156,7 +156,7 @@ func TestSourceDoesNotRepeatATextAtOnce(t *testing.T) {
 
 func TestSourceIsBounded(t *testing.T) {
 	var s Source[int]
-	s.Publish(version(1), textRate/4)
+	s.Publish(version(1), func(int) int { return textRate / 4 })
 	for i := range MaxFollowers + 10 {
 		for range 2 {
 			s.Asked(fmt.Sprint(i), i, true, start)

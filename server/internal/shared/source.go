@@ -1,6 +1,10 @@
 package shared
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 const (
 	// MaxFollowers bounds the followers that a source remembers. A forgotten follower learns of a new
@@ -18,7 +22,7 @@ const (
 // means to reach one follower.
 type Source[Path any] struct {
 	version   Version
-	size      int // of a message with the text
+	sizeFor   func(Path) int // the size of a follower's message with the text
 	followers map[string]*followerState[Path]
 	waiting   []*followerState[Path] // for the text, oldest first
 	paidUntil time.Time              // the time by which textRate allows the texts that were sent
@@ -42,9 +46,9 @@ type Answer[Path any] struct {
 }
 
 // Publish sets the text that the source offers.
-func (s *Source[Path]) Publish(v Version, size int) {
-	if v != s.version {
-		s.version, s.size, s.sweepAt = v, size, time.Time{}
+func (s *Source[Path]) Publish(v Version, sizeFor func(Path) int) {
+	if s.sizeFor = sizeFor; v != s.version {
+		s.version, s.sweepAt = v, time.Time{}
 	}
 }
 
@@ -63,6 +67,9 @@ func (s *Source[Path]) Asked(follower string, path Path, wantsText bool, now tim
 	}
 	return Answer[Path]{To: path}
 }
+
+// Followers returns the keys of the followers that have asked recently.
+func (s *Source[Path]) Followers() []string { return slices.Collect(maps.Keys(s.followers)) }
 
 func (s *Source[Path]) remember(follower string, f *followerState[Path]) {
 	if s.followers == nil {
@@ -85,7 +92,7 @@ func (s *Source[Path]) Due(now time.Time) (due []Answer[Path]) {
 	for len(s.waiting) > 0 && s.paidUntil.Before(now.Add(time.Second)) {
 		f := s.waiting[0]
 		f.waits, f.sent, f.sentAt, s.waiting = false, s.version, now, s.waiting[1:]
-		s.paidUntil = s.paidUntil.Add(time.Duration(s.size) * time.Second / textRate)
+		s.paidUntil = s.paidUntil.Add(time.Duration(s.sizeFor(f.path)) * time.Second / textRate)
 		due = append(due, Answer[Path]{To: f.path, WithText: true})
 	}
 	if now.Before(s.sweepAt) {
