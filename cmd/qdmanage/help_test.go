@@ -56,7 +56,8 @@ func TestCompletionFollowsTheOperation(t *testing.T) {
 		{"purge --", "--name", "--stdin"},
 		{"create --", "--stdin", "--identity"},
 		{"receive --", "--bus", "--durable"},
-		{"--", "--durable", "--dry-run"},
+		{"--", "--durable", "--pretend"},
+		{"apply --", "--dry-run", "--durable"},
 	} {
 		_, out, _ := run(append([]string{"__completeNoDesc"}, strings.Split(tt.line, " ")...)...)
 		if out = "\n" + out; !strings.Contains(out, "\n"+tt.offered+"\n") || strings.Contains(out, "\n"+tt.omitted+"\n") {

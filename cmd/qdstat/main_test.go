@@ -22,7 +22,8 @@ const usage = `usage: qdstat [-h] [--version] [--completion SHELL] [-v] [-g | -c
               --tap ADDRESS] [--all-routers | -r ROUTER-ID |
               -d EDGE-ROUTER-ID] [--limit LIMIT] [--csv] [--json]
               [--watch SECONDS] [--send] [--with-replies] [--outcome OUTCOMES]
-              [--count COUNT] [--with-bodies] [-b URL] [-t SECS]
+              [--count COUNT] [--with-bodies] [--wait SERIAL] [--all]
+              [--wait-timeout DURATION] [-b URL] [-t SECS]
               [--ssl-certificate CERT] [--ssl-key KEY]
               [--ssl-trustfile TRUSTED-CA-DB] [--ssl-password PASSWORD]
               [--ssl-password-file SSL-PASSWORD-FILE]

@@ -105,6 +105,9 @@ var table = []*Operation{
 	declare("export", ownWords, []string{"format", "unsaved", "router", "edge-router"},
 		"Print a router's running entities as a configuration file, without passwords.", "--unsaved"),
 
+	declare("apply FILE", ownWords, []string{"dry-run", "yes", "serial", "all", "wait-timeout", "router"},
+		"Give a fleet a new shared file through a hub: print what each router gains and loses, ask, publish, and wait until the hubs and the connected sites have applied it.", "network.conf"),
+
 	declareOwn("browse QUEUE [ARGUMENT=VALUE...]", "Print a queue's messages without removing them. --name or --identity can select the queue instead.", "orders count=3"),
 	declareOwn("purge --name QUEUE [ARGUMENT=VALUE...]", "Remove all or selected messages from a queue.", `--name orders "selector=customer = 'acme'"`),
 	declareOwn("move --name QUEUE to=QUEUE [ARGUMENT=VALUE...]", "Move all or selected messages to the end of another queue.", "--name orders to=archive count=10"),

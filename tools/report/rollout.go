@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -40,17 +41,24 @@ type rolloutEntry struct {
 	state  rolloutState
 	serial int64  // 0 unless the state is rolloutApplied
 	fault  string // the router's sharedError, or why it was not reached
+
+	digest                 string
+	failedSerial           int64 // of a text that the router has refused, or of which a section has failed; 0 = none
+	isOffline, isForbidden bool  // why the router was not reached
 }
 
+// ErrRolloutFailed says that a report has found a refused text or a failed section, or has waited in vain.
+var ErrRolloutFailed = errors.New("the shared file is not in force")
+
 // Rollout prints which serial of the shared file each router of the network has, including the edge
-// routers, and why a router may lack the newest.
+// routers, and why a router may lack the newest. It returns [ErrRolloutFailed] if a router has refused a text or a section.
 func Rollout(ctx context.Context, open Open, agent string, opts Options, out io.Writer) error {
 	s, err := newSurvey(ctx, open, agent, opts)
 	if err != nil {
 		return err
 	}
 	entries := askEach(opts, s.routers, (*routerView).readRollout)
-	offline := offlineRouters(s.routers, entries)
+	offline := slices.Concat(offlineRouters(s.routers, entries), readFleet(s.routers, entries, fleet{}).unreachable())
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -63,18 +71,26 @@ func Rollout(ctx context.Context, open Open, agent string, opts Options, out io.
 			listed[r.id], entries = true, append(entries, r.rolloutEntry())
 		}
 	}
+	if entries = sortedRollout(entries); opts.JSON {
+		err = writeRolloutJSON(entries, opts, out)
+	} else {
+		printRollout(entries, out)
+	}
+	if err == nil && slices.ContainsFunc(entries, func(e rolloutEntry) bool { return e.failedSerial > 0 }) {
+		return ErrRolloutFailed
+	}
+	return err
+}
+
+func sortedRollout(entries []rolloutEntry) []rolloutEntry {
 	slices.SortFunc(entries, func(a, b rolloutEntry) int {
 		return cmp.Or(cmp.Compare(a.state, b.state), cmp.Compare(b.serial, a.serial), cmp.Compare(a.router, b.router))
 	})
-	if opts.JSON {
-		return writeRolloutJSON(entries, opts, out)
-	}
-	printRollout(entries, out)
-	return nil
+	return entries
 }
 
 func (r unreachableRouter) rolloutEntry() rolloutEntry {
-	return rolloutEntry{router: r.id, state: rolloutUnknown, fault: r.reason}
+	return rolloutEntry{router: r.id, state: rolloutUnknown, fault: r.reason, isOffline: r.offline, isForbidden: r.forbidden}
 }
 
 // readRollout asks the router for its serial. Qpid Dispatch omits the attributes that it lacks (MG 4.2).
@@ -82,7 +98,7 @@ func (p *routerView) readRollout() rolloutEntry {
 	var found *rows
 	err := p.failure
 	if err == nil {
-		found, err = p.query("router", []string{"uptimeSeconds", "sharedSerial", "sharedError"}, 0)
+		found, err = p.query("router", []string{"uptimeSeconds", "sharedSerial", "sharedError", "sharedFailedSerial", "sharedDigest"}, 0)
 	}
 	if err != nil && compare.IsForbidden(err) {
 		return forbiddenRouter(p.router).rolloutEntry()
@@ -90,12 +106,13 @@ func (p *routerView) readRollout() rolloutEntry {
 		return silentRouter(p.router, err).rolloutEntry()
 	}
 	self := found.first()
-	e := rolloutEntry{router: p.router, serial: self.number("sharedSerial"), fault: self.text("sharedError")}
+	e := rolloutEntry{router: p.router, serial: self.number("sharedSerial"), fault: self.text("sharedError"),
+		failedSerial: self.number("sharedFailedSerial"), digest: self.text("sharedDigest")}
 	switch {
 	case !found.has("sharedSerial"):
 		e.state = rolloutUnsupported
 	case self.get("uptimeSeconds") == nil: // a tenant gets null for all but the router's name and version
-		e.state, e.fault = rolloutUnknown, "this user needs management rights for the whole router"
+		e.state, e.fault, e.isForbidden = rolloutUnknown, "this user needs management rights for the whole router", true
 	case self.get("sharedSerial") == nil:
 		e.state = rolloutUnconfigured
 	case e.serial == 0:
@@ -117,7 +134,7 @@ func offlineRouters(routers []*routerView, entries []rolloutEntry) (offline []un
 		}
 		for b := range brokers.all() {
 			if !b.isTrue("online") {
-				offline = append(offline, unreachableRouter{id: b.text("router"), reason: "it has stopped or is disconnected"})
+				offline = append(offline, unreachableRouter{id: b.text("router"), reason: "it has stopped or is disconnected", offline: true})
 			}
 		}
 		break

@@ -25,6 +25,7 @@ type survey struct {
 type unreachableRouter struct {
 	id, reason string
 	forbidden  bool // the router may be healthy: the user has no right to query it
+	offline    bool // the network has no connection to it
 	late       bool // there is a route to it, but a request has timed out
 }
 
@@ -58,6 +59,16 @@ func forbiddenRouter(id string) unreachableRouter {
 
 // newSurvey finds the routers of the network that the agent at address belongs to.
 func newSurvey(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
+	s, err := newInteriorSurvey(ctx, open, address, opts)
+	if err != nil {
+		return nil, err
+	}
+	s.addEdgesOf(ctx, open, s.edgeIDs())
+	return s, ctx.Err()
+}
+
+// newInteriorSurvey is newSurvey without the edge routers of the interior ones.
+func newInteriorSurvey(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
 	s := &survey{opts: opts}
 	here, err := s.startingRouter(ctx, open, address)
 	if err != nil {
@@ -72,7 +83,7 @@ func newSurvey(ctx context.Context, open Open, address string, opts Options) (*s
 	}
 	if len(nodes) < 2 {
 		s.routers = append(s.routers, here)
-		return s, s.addEdges(ctx, open)
+		return s, nil
 	}
 	known, err := here.query("router.node", nil, 0)
 	if err != nil {
@@ -86,7 +97,7 @@ func newSurvey(ctx context.Context, open Open, address string, opts Options) (*s
 	for _, node := range nodes {
 		id := nodeID(node)
 		if lost[id] {
-			s.unreachable = append(s.unreachable, unreachableRouter{id: id, reason: "it has stopped or lost all its inter-router connections"})
+			s.unreachable = append(s.unreachable, unreachableRouter{id: id, reason: "it has stopped or lost all its inter-router connections", offline: true})
 			continue
 		}
 		if id == here.router {
@@ -96,7 +107,7 @@ func newSurvey(ctx context.Context, open Open, address string, opts Options) (*s
 		interior = append(interior, &routerView{router: id, address: strings.TrimPrefix(node, "amqp:/")})
 	}
 	s.addRouters(ctx, open, interior)
-	return s, s.addEdges(ctx, open)
+	return s, nil
 }
 
 // surveyOne returns a survey of only the router whose agent is at address.
@@ -170,16 +181,28 @@ func (s *survey) addRouters(ctx context.Context, open Open, routers []*routerVie
 	}
 }
 
-// addEdges finds the edge routers that are connected to the interior ones.
-func (s *survey) addEdges(ctx context.Context, open Open) error {
-	ids := slices.Concat(askEach(s.opts, s.routers, (*routerView).connectedEdges)...)
-	slices.Sort(ids)
+// edgeIDs returns the sorted ids of the edge routers that are connected to the survey's interior ones.
+func (s *survey) edgeIDs() []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(askEach(s.opts, s.routers, (*routerView).connectedEdges)...))))
+}
+
+// addEdgesOf adds the edge routers with these ids.
+func (s *survey) addEdgesOf(ctx context.Context, open Open, ids []string) {
 	var edges []*routerView
-	for _, id := range slices.Compact(ids) {
+	for _, id := range ids {
 		edges = append(edges, &routerView{router: id, edge: true, address: "_edge/" + id + "/$management"})
 	}
 	s.addRouters(ctx, open, edges)
-	return ctx.Err()
+}
+
+// close detaches the links to the survey's agents, for a report that makes many surveys on one connection.
+func (s *survey) close() {
+	for _, p := range s.routers {
+		p.agent.Close()
+	}
+	if !slices.Contains(s.routers, s.first) {
+		s.first.agent.Close()
+	}
 }
 
 // connectedEdges returns the ids of an interior router's edge routers. It records a failure in p.

@@ -51,6 +51,8 @@ func Qdmanage(version string) *cli.Command {
 	exportFlags.BoolVar(&export.Unsaved, "unsaved", false, "print only the changes that neither the file nor a store has")
 	cli.MarkAdded(exportFlags, "format", "unsaved")
 
+	applying := newApplyOptions()
+
 	values := connection.Values()
 	values["format"] = manage.ExportFormats
 	values["type"] = manage.TypeNames()
@@ -59,7 +61,7 @@ func Qdmanage(version string) *cli.Command {
 		Name: "qdmanage <operation>",
 		Intro: "Standard operations: " + strings.Join(manage.Operations, ", ") + ". For clusters, queues and replication: " + strings.Join(manage.Own(), ", ") +
 			". GET-OPERATIONS lists all operations. To try an address: send ADDRESS BODY..., receive ADDRESS. " +
-			"To print the running configuration as a file: export. For the options and an example of one operation: help OPERATION.",
+			"To print the running configuration as a file: export. To publish a fleet's shared file: apply FILE. For the options and an example of one operation: help OPERATION.",
 		Version:     version,
 		Arguments:   true,
 		First:       append(manage.Names(), "help"),
@@ -73,6 +75,8 @@ func Qdmanage(version string) *cli.Command {
 					"receive removes the messages that it prints; browse shows those of a queue without removing them."},
 			{Title: "Options of export", Flags: exportFlags,
 				Intro: "export prints a router's running entities as a configuration file, without passwords."},
+			{Title: "Options of apply", Flags: applying.flags,
+				Intro: "apply publishes a shared file with a roster. Without a terminal it changes nothing, unless --yes is given."},
 			{Title: "Connection Options", Intro: cli.ConnectionHelp, Flags: connection.Flags()},
 		},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
@@ -84,7 +88,7 @@ func Qdmanage(version string) *cli.Command {
 				return printHelp(command, args[1:], s)
 			}
 			operation, _ := manage.Lookup(args[0])
-			checked := []*pflag.FlagSet{exportFlags, messageFlags}
+			checked := []*pflag.FlagSet{exportFlags, messageFlags, applying.flags}
 			if !operation.IsTask() { // manage.Parse checks these options of a task, and may only warn
 				checked = append(checked, flags)
 			}
@@ -92,6 +96,8 @@ func Qdmanage(version string) *cli.Command {
 				return err
 			}
 			switch operation.Name {
+			case "apply":
+				return applying.run(ctx, args[1:], &connection, s)
 			case "export":
 				return runExport(ctx, args[1:], export, &connection, s)
 			case "send", "receive":

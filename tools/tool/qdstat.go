@@ -2,6 +2,7 @@ package tool
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"qdrouter/amqp"
@@ -55,6 +56,12 @@ func Qdstat(version string) *cli.Command {
 	send := output.Bool("send", false, "with --trace: send one test message to the address; it is delivered like any other")
 	cli.MarkAdded(output, "json", "watch", "send")
 
+	var gate gateOptions
+	waiting := cli.NewFlags()
+	serial := waiting.Int64("wait", 0, "wait until every hub and connected router has applied `SERIAL` or a later one; the exit status is 1 otherwise")
+	cli.MarkAdded(waiting, "wait")
+	gate.addTo(waiting)
+
 	return &cli.Command{
 		Name:      "qdstat",
 		Version:   version,
@@ -66,6 +73,7 @@ func Qdstat(version string) *cli.Command {
 			{Title: "Target", Intro: "Choose the router to query. The default is the connected router.", Exclusive: true, Flags: target},
 			{Flags: output},
 			{Title: "Tap Options", Intro: "With --tap. --json prints one object for each line.", Flags: tapping.flags},
+			{Title: "Rollout Options", Intro: "With --rollout.", Flags: waiting},
 			{Title: "Connection Options", Intro: cli.ConnectionHelp, Flags: connection.Flags()},
 		},
 		Run: func(ctx context.Context, _ []string, s cli.Streams) error {
@@ -79,6 +87,12 @@ func Qdstat(version string) *cli.Command {
 				return cli.UsageError("argument --watch: not allowed with arguments --why, --doctor and --trace")
 			case output.Changed("watch") && *rollout:
 				return cli.UsageError("argument --watch: not allowed with argument --rollout")
+			case waiting.Changed("wait") && (!*rollout || *serial < 1):
+				return cli.UsageError("argument --wait: needs a serial of at least 1, and the argument --rollout")
+			case !waiting.Changed("wait") && (waiting.Changed("all") || waiting.Changed("wait-timeout")):
+				return cli.UsageError("arguments --all and --wait-timeout: only with argument --wait")
+			case gate.check() != nil:
+				return gate.check()
 			case display.Changed("trace") && *trace == "":
 				return cli.UsageError("argument --trace: the address is empty")
 			case *send && (connection.Router != "" || connection.EdgeRouter != ""):
@@ -119,7 +133,15 @@ func Qdstat(version string) *cli.Command {
 				}
 				return report.Trace(ctx, conn.Open, address, *trace, options, sender, s.Out)
 			case *rollout:
-				return report.Rollout(ctx, conn.Open, address, options, s.Out)
+				if *serial > 0 {
+					err = report.AwaitRollout(ctx, conn.Open, address, report.Gate{Serial: *serial, All: gate.all, Timeout: gate.timeout.Duration()}, options, s.Out)
+				} else {
+					err = report.Rollout(ctx, conn.Open, address, options, s.Out)
+				}
+				if errors.Is(err, report.ErrRolloutFailed) {
+					return cli.ErrFound
+				}
+				return err
 			case *doctor:
 				well, err := report.Doctor(ctx, conn.Open, address, options, s.Out)
 				if err == nil && !well {
