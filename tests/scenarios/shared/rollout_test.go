@@ -269,7 +269,7 @@ func TestUnusableCopyDoesNotPreventAStart(t *testing.T) {
 	for name, spoil := range map[string]func(string) string{
 		"truncated":     func(content string) string { return content[:len(content)-10] },
 		"edited":        func(content string) string { return strings.Replace(content, "multicast", "closest", 1) },
-		"later release": func(content string) string { return strings.Replace(content, "format 1", "format 2", 1) },
+		"later release": func(content string) string { return strings.Replace(content, "format 1", "format 3", 1) },
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			hub := Interior(t, "Hub").Serve(1, news)
