@@ -23,6 +23,7 @@ func (co *core) claimEdgeID(c *Conn, at *addressEntry) *amqp.Error {
 		}
 	}
 	id := at.key.Text()
+	co.catalog.HandOver(catalogConn{c})
 	var forgetRival string
 	if rival := co.catalog.Rival(catalogConn{c}, id); rival != "" {
 		forgetRival = ForgetCommand(rival)

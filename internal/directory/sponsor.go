@@ -14,12 +14,19 @@ import (
 // Lists derived only from flooded records are ignored: they may describe the edge router itself,
 // from an uplink to Qpid Dispatch.
 func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
-	for _, l := range d.ofRouter[router] {
-		if !l.forgotten && l.Author != byObserver && l.ID != (Source{l.Host, sponsor}).ID() {
-			rival = max(rival, l.Host)
-		}
+	for _, l := range d.rivals(sponsor, router) {
+		rival = max(rival, l.Host)
 	}
 	return rival
+}
+
+func (d *Directory) rivals(sponsor, router string) (lists []*list) {
+	for _, l := range d.ofRouter[router] {
+		if !l.forgotten && l.Author != byObserver && l.ID != (Source{l.Host, sponsor}).ID() {
+			lists = append(lists, l)
+		}
+	}
+	return lists
 }
 
 // IsSponsored reports whether a host is a broker of a restricted edge router.

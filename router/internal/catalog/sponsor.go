@@ -11,6 +11,7 @@ import (
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/incident"
+	"qdrouter/router/internal/succession"
 )
 
 // This file decides which of an edge router's records its interior router uses (QUEUE 2.10).
@@ -208,6 +209,23 @@ func (c *Catalog) Rival(conn Conn, id string) queuelink.Host {
 	return c.names.Rival(sponsorOf(conn), id)
 }
 
+// HandOver gives a restricted edge router the offline brokers that its id has under another user or
+// group, if policy assigns it that id; see [directory.Directory.HandOver]. It does not while the id is
+// that of an interior router, or of a connected router of another user or group.
+func (c *Catalog) HandOver(conn Conn) {
+	who := conn.Principal()
+	id, sponsor := who.Container, who.Trust.Sponsor()
+	if sponsor == "" || who.TitleTo(id) != succession.Assigned || c.host.Node(id) != nil || c.names.Rival(sponsor, id) == "" {
+		return
+	}
+	for other := range c.neighbours[id] {
+		if sponsorOf(other) != sponsor {
+			return
+		}
+	}
+	c.change(func() { c.names.HandOver(sponsor, id, who.MayList) })
+}
+
 // isOnlineUnsponsored reports whether a broker is online through a router other than an edge router
 // that policy restricts.
 func (c *Catalog) isOnlineUnsponsored(host queuelink.Host) bool {
@@ -259,7 +277,7 @@ func (c *Catalog) checkNamesake(conn Conn) {
 // watchNamesake applies an edge router's held-back records once no other router has its id.
 func (c *Catalog) watchNamesake(conn Conn, held *namesake) {
 	held.stop = c.host.After(namesakeInterval, func() {
-		if c.idConflict(conn) != "" {
+		if c.HandOver(conn); c.idConflict(conn) != "" {
 			c.watchNamesake(conn, held)
 			return
 		}
