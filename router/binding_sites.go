@@ -79,8 +79,10 @@ func (srv *edgeServer) answerSiteSearch(q *Request) bool {
 	}
 	key, _ := m.Body.(string)
 	hosts := amqp.List{}
-	for _, host := range srv.core.catalog.SitesWith(key) {
-		hosts = append(hosts, string(host))
+	if c := srv.core.open.all[q.Connection]; c != nil {
+		for _, host := range srv.core.catalog.SitesFor(catalogConn{c}, key) {
+			hosts = append(hosts, string(host))
+		}
 	}
 	reply := amqp.Message{
 		Properties: &amqp.Properties{To: m.Properties.ReplyTo, CorrelationID: m.Properties.CorrelationID},

@@ -20,7 +20,8 @@
 // higher epoch proves the promotion, is the fence.
 //
 // A site is an edge router. It has the names of all other sites, but is told whether their brokers
-// are online only while it uses them (peer_sites.go, watch.go).
+// are online only while it uses them (peer_sites.go, watch.go). A site that policy restricts has
+// a view, and gets only the names that it may use (view.go, excerpt.go).
 //
 // The two possible errors are not alike. If an ordinary address is mistaken for a queue, clients
 // wait, which is visible and loses nothing. If a queue is mistaken for an ordinary address,

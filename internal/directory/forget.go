@@ -62,6 +62,20 @@ func (d *Directory) forget(l *list) {
 	d.stamped(l)
 }
 
+// ForgottenAt returns when the last of a router's brokers was forgotten, or 0 if one of them is still
+// known. A list that has only expired at this router does not count as forgotten.
+func (d *Directory) ForgottenAt(router string) (at int64) {
+	for _, l := range d.ofRouter[router] {
+		if _, known := d.FindBroker(l.ID); known {
+			return 0
+		}
+		if l.forgotten && !l.expired {
+			at = max(at, l.forgottenAt)
+		}
+	}
+	return at
+}
+
 // sweep removes old tombstones, old entries of removedAt, and entries that are no longer needed to
 // mark another site's queue as replaced. It expires the offline lists that are empty, have a
 // successor, or belong to an in-memory broker that has been offline for memoryLifetime and has no
@@ -197,7 +211,7 @@ func (d *Directory) Brokers() (all []Broker) {
 			continue
 		}
 		for key, e := range l.entries {
-			if e.Role == deleted {
+			if e.Role == deleted || key == someTopic {
 				continue
 			}
 			b.Names++

@@ -28,6 +28,9 @@ type router struct {
 	confirmed      []Confirmation
 	told           map[queuelink.Host]Announcement
 
+	view     *View  // makes a site restricted
+	received []byte // the messages to a site with a view
+
 	header  Header
 	names   map[Key]Entry
 	running bool // its broker
@@ -134,7 +137,14 @@ func (n *network) dial(from, to *router) *wire {
 	if from.edge {
 		relations = [2]Relation{Uplink, Edge}
 	}
-	w := &wire{ends: [2]*router{from, to}, peers: [2]*Peer{from.AddPeer(to.Router, relations[0], ""), to.AddPeer(from.Router, relations[1], "")}}
+	var sponsor string
+	if from.view != nil {
+		sponsor = "u in g"
+	}
+	w := &wire{ends: [2]*router{from, to}, peers: [2]*Peer{from.AddPeer(to.Router, relations[0], ""), to.AddPeer(from.Router, relations[1], sponsor)}}
+	if from.view != nil {
+		w.peers[1].SetView(*from.view)
+	}
 	n.wires = append(n.wires, w)
 	return w
 }
@@ -168,6 +178,9 @@ func (w *wire) carry(from int) bool {
 	}
 	message := w.peers[from].Next()
 	w.sent[from] += len(message)
+	if to := w.ends[1-from]; to.view != nil {
+		to.received = append(to.received, message...)
+	}
 	if err := w.peers[1-from].Receive(message); err != nil {
 		w.ends[0].net.Fatal(err)
 	}
@@ -204,7 +217,9 @@ func (n *network) flood() (changed bool) {
 		for _, other := range n.routers {
 			var a Announcement
 			if other.running && slices.Contains(component, other) && r.isToldOf(other) {
-				a, _ = other.Announcement(other.header.ID)
+				if a, _ = other.Announcement(other.header.ID); r.view != nil && r != other {
+					a.Version = excerptVersion(a.Version)
+				}
 			}
 			if host := other.header.Host; r.told[host] != a {
 				r.SetAnnounced(r.told[host].Record(host), false)

@@ -34,18 +34,21 @@ type Peer struct {
 	d        *Directory
 	router   string
 	relation Relation
-	sponsor  string // the user and group of a restricted edge router; "" for any other peer
+	sponsor  string  // the user and group of a restricted edge router; "" for any other peer
+	view     *viewer // nil unless the peer is a site that may learn only some names
 
-	out      [][]byte // items that wait to be sent
-	opened   bool     // this router's summary is in out, or sent
-	caughtUp bool     // the lists that the peer lacked, and the end marker, are in out or sent
-	pending  map[ID]struct{}
-	asking   map[ID]struct{} // the lists whose versions and digests must be sent to the peer again
+	out        [][]byte // items that wait to be sent
+	opened     bool     // this router's summary is in out, or sent
+	caughtUp   bool     // the lists that the peer lacked, and the end marker, are in out or sent
+	pending    map[ID]struct{}
+	tombstones map[ID]struct{} // the pending lists that are forgotten, and so follow any list that replaces them
+	asking     map[ID]struct{} // the lists whose versions and digests must be sent to the peer again
 
-	comparison     comparison      // only at the interior router of a site, like the next three
+	comparison     comparison      // only at the interior router of a site, like the next four
 	watched        map[ID]struct{} // the subjects of the site's watches
 	unanswered     map[ID]struct{} // the subjects whose state has yet to be sent
 	removed        map[ID]struct{} // the lists whose removal has yet to be sent
+	hidden         map[ID]struct{} // the lists that a site with a view has yet to be told to empty and remove
 	changedWatches map[ID]struct{} // the subjects that a site has yet to send, or that its interior router has just received
 
 	unknownWatches  map[ID]struct{} // the watched subjects that the interior router did not know when the watch began
@@ -84,8 +87,8 @@ type update struct {
 func (d *Directory) AddPeer(router string, r Relation, sponsor string) *Peer {
 	p := &Peer{d: d, router: router, relation: r, sponsor: sponsor, pending: map[ID]struct{}{}, asking: map[ID]struct{}{}, has: map[ID]stamp{}}
 	p.watched, p.unanswered, p.removed, p.changedWatches = map[ID]struct{}{}, map[ID]struct{}{}, map[ID]struct{}{}, map[ID]struct{}{}
-	p.unknownWatches = map[ID]struct{}{}
-	d.peers[p] = struct{}{}
+	p.unknownWatches, p.hidden, p.tombstones = map[ID]struct{}{}, map[ID]struct{}{}, map[ID]struct{}{}
+	d.peers[p], d.openPeers[p] = struct{}{}, struct{}{}
 	setMember(d.fullPeers, p, r != Edge)
 	d.edgePeers.set(router, p, r == Edge)
 	if r == Uplink {
@@ -98,10 +101,13 @@ func (d *Directory) AddPeer(router string, r Relation, sponsor string) *Peer {
 // Close ends the exchange. A list that has arrived in part is dropped.
 func (p *Peer) Close() {
 	d := p.d
-	for _, peers := range []map[*Peer]struct{}{d.peers, d.fullPeers, d.sitePeers, d.postponed, d.awake} {
+	for _, peers := range []map[*Peer]struct{}{d.peers, d.openPeers, d.fullPeers, d.sitePeers, d.postponed, d.awake} {
 		delete(peers, p)
 	}
 	d.edgePeers.set(p.router, p, false)
+	if p.view != nil {
+		p.indexView(false)
+	}
 	for subject := range p.watched {
 		p.setWatched(subject, false)
 	}
@@ -134,6 +140,9 @@ func (p *Peer) offer(id ID) {
 // ask schedules this router's stamp of a list to be sent, so that the peer sends its list if that
 // is newer.
 func (p *Peer) ask(id ID) {
+	if p.view != nil { // the site sends no lists, and may not know this one
+		return
+	}
 	p.asking[id] = struct{}{}
 	p.wake()
 }
@@ -220,7 +229,12 @@ func (p *Peer) open() {
 	p.opened = true
 	for _, l := range p.itemized() {
 		delete(p.asking, l.ID)
-		p.out = append(p.out, appendHave(nil, l.ID, l.stamp))
+		if s := l.stamp; p.mayKnow(l) {
+			if p.view != nil {
+				s.digest = 0
+			}
+			p.out = append(p.out, appendHave(nil, l.ID, s))
+		}
 	}
 	if p == p.d.uplink {
 		for subject := range p.d.watches {
@@ -228,7 +242,11 @@ func (p *Peer) open() {
 		}
 		p.sendWatches()
 	}
-	p.out = append(p.out, appendSummaryEnd(nil, p.sponsor != "", p.sumOf(rootSpan)))
+	sites := p.sumOf(rootSpan)
+	if p.view != nil { // the site needs to know only whether this router knows any site
+		sites = sum{count: min(sites.count, 1)}
+	}
+	p.out = append(p.out, appendSummaryEnd(nil, p.sponsor != "", sites))
 }
 
 // statedStamp returns the stamp that this router states for a list, which may be nil. A site states
@@ -259,9 +277,21 @@ func (p *Peer) refill() bool {
 	}
 	for id := range p.pending {
 		delete(p.pending, id)
+		if l := p.d.lists[id]; l != nil && l.forgotten {
+			p.tombstones[id] = struct{}{}
+		} else if p.review(id); len(p.out) > 0 {
+			return true
+		}
+	}
+	for id := range p.tombstones {
+		delete(p.tombstones, id)
 		if p.review(id); len(p.out) > 0 {
 			return true
 		}
+	}
+	for id := range p.hidden {
+		delete(p.hidden, id)
+		p.out, p.removed[id] = append(p.out, appendBlank(nil, id, 1)), struct{}{}
 	}
 	for id := range p.removed { // after the lists, one of which may replace a removed one
 		delete(p.removed, id)
@@ -282,7 +312,7 @@ func (p *Peer) catchUp() {
 		lists = append(lists, p.d.lists[subject])
 	}
 	for _, l := range lists {
-		if l != nil && p.d.isOnline(l.ID) {
+		if p.mayKnow(l) && p.d.isOnline(l.ID) {
 			p.out = append(p.out, appendOnline(nil, l.ID))
 		}
 	}
@@ -293,6 +323,10 @@ func (p *Peer) catchUp() {
 // of a site, it schedules the removal for a site.
 func (p *Peer) review(id ID) {
 	l, has := p.d.lists[id], p.has[id]
+	if p.view != nil {
+		p.reviewExcerpt(id, l)
+		return
+	}
 	delete(p.removed, id)
 	if p.relation == Edge && has.site && !has.forgotten && (l == nil || (l.expired && has.less(l.stamp))) {
 		p.removed[id] = struct{}{}
@@ -428,6 +462,9 @@ func collect(u **update, kind itemKind, r *reader) (complete *update, err error)
 
 func (p *Peer) receiveHave(id ID, s stamp) {
 	l := p.d.lists[id]
+	if p.view != nil {
+		delete(p.view.sent, id)
+	}
 	if s == (stamp{}) || (l == nil && p.sponsor != "") {
 		delete(p.has, id)
 	} else {

@@ -78,7 +78,7 @@ func (p *Peer) isComparing() bool {
 // each site would send all lists, and be sent them.
 func (p *Peer) considerComparison() {
 	d, c := p.d, &p.comparison
-	if c.stated.count > p.sumOf(rootSpan).count+fewLists {
+	if p.view == nil && c.stated.count > p.sumOf(rootSpan).count+fewLists {
 		if d.donor != nil || p.sponsor != "" {
 			if _, waits := d.postponed[p]; !waits {
 				d.postponed[p] = struct{}{}
@@ -97,7 +97,11 @@ func (p *Peer) startComparison() {
 	delete(p.d.postponed, p)
 	p.d.sitePeers[p] = struct{}{}
 	p.comparison.open, p.comparison.startsAt = map[span]struct{}{}, 0
-	p.compare(rootSpan, p.comparison.stated)
+	if p.view != nil {
+		p.compareExcerpts()
+	} else {
+		p.compare(rootSpan, p.comparison.stated)
+	}
 	p.wake()
 }
 
@@ -115,7 +119,7 @@ func (p *Peer) compare(s span, theirs sum) {
 	switch {
 	case theirs == sum{}:
 		p.receiveStamps(s, nil)
-	case theirs == p.sumOf(s):
+	case p.view == nil && theirs == p.sumOf(s):
 		p.send(appendItem(nil, itemSameSpan, binary.AppendUvarint(nil, uint64(s))))
 	default:
 		p.comparison.open[s] = struct{}{}
@@ -126,10 +130,12 @@ func (p *Peer) compare(s span, theirs sum) {
 // receiveStamps schedules the lists of a span that the site lacks, given the stamps of all that it
 // has there.
 func (p *Peer) receiveStamps(s span, theirs map[ID]stamp) {
-	for l := range p.d.sites.all(s) {
-		if _, listed := theirs[l.ID]; !listed && p.isSummed(l) && shareOf(l.ID, l.stamp).count > 0 {
-			delete(p.has, l.ID)
-			p.offer(l.ID)
+	if p.view == nil { // see offerMissing for a site with a view
+		for l := range p.d.sites.all(s) {
+			if _, listed := theirs[l.ID]; !listed && p.isSummed(l) && shareOf(l.ID, l.stamp).count > 0 {
+				delete(p.has, l.ID)
+				p.offer(l.ID)
+			}
 		}
 	}
 	for id, has := range theirs {
@@ -181,6 +187,7 @@ func (p *Peer) receiveComparison(kind itemKind, r *reader) error {
 		p.receiveStamps(s, theirs)
 	}
 	delete(p.comparison.open, s)
+	p.offerMissing()
 	return nil
 }
 
@@ -201,7 +208,8 @@ func (d *Directory) publish(l *list, next stamp) {
 		}
 		return
 	}
-	for p := range d.peers {
+	d.publishToViewers(l, old, next)
+	for p := range d.openPeers {
 		if _, compared := d.sitePeers[p]; p.relation == Edge && next.site && !compared && !p.follows(l) {
 			continue
 		}
@@ -209,6 +217,21 @@ func (d *Directory) publish(l *list, next stamp) {
 			p.has[l.ID] = old
 		}
 		p.offer(l.ID)
+	}
+}
+
+// publishToViewers schedules a list whose names have changed for the sites with a view that need its
+// version. Those that may learn a changed name already have it scheduled.
+func (d *Directory) publishToViewers(l *list, old, next stamp) {
+	isOfSite := func(s stamp) bool { return s.site || s == stamp{} }
+	peers := maps.Keys(d.viewers)
+	if isOfSite(old) && isOfSite(next) {
+		peers = d.followers(l.ID)
+	}
+	for p := range peers {
+		if p.view != nil {
+			p.offer(l.ID)
+		}
 	}
 }
 

@@ -241,7 +241,7 @@ func (d *Directory) followers(id ID) iter.Seq[*Peer] {
 			}
 		}
 		if l := d.lists[id]; l != nil {
-			for _, p := range d.edgePeers[l.router()] {
+			for _, p := range slices.AppendSeq(slices.Clip(d.edgePeers[l.router()]), maps.Keys(d.viewersOf(l, d.watchingAll))) {
 				if !yield(p) {
 					return
 				}
@@ -257,7 +257,7 @@ func (d *Directory) subjectsOf(name queuelink.Host) []ID {
 
 // Watches reports whether the peer, a site, must be told whether a host is online.
 func (p *Peer) Watches(name queuelink.Host) bool {
-	return slices.ContainsFunc(p.d.subjectsOf(name), p.watches)
+	return slices.ContainsFunc(p.d.subjectsOf(name), p.watches) && p.mayWatch(name)
 }
 
 // Watchers returns the sites that must be told whether a host is online. It may repeat a site.
@@ -265,6 +265,11 @@ func (d *Directory) Watchers(name queuelink.Host) (peers []*Peer) {
 	for _, subject := range d.subjectsOf(name) {
 		for p := range d.watchers[subject] {
 			peers = append(peers, p)
+		}
+	}
+	if len(d.watchingAll) > 0 {
+		for _, l := range d.listsOf(name) {
+			peers = slices.AppendSeq(peers, maps.Keys(d.viewersOf(l, d.watchingAll)))
 		}
 	}
 	return peers
@@ -282,12 +287,30 @@ func (d *Directory) hostsOf(subject ID) (hosts []queuelink.Host) {
 	return append(append(hosts, queuelink.Host(name)), d.announcers[subject]...)
 }
 
+// summedLists yields the lists that a watch of all brokers adds to those that the peer follows anyway.
+func (p *Peer) summedLists() iter.Seq[*list] {
+	if p.view != nil {
+		return maps.Keys(p.shownSites())
+	}
+	return func(yield func(*list) bool) {
+		for l := range p.d.sites.all(rootSpan) {
+			if p.isSummed(l) && !yield(l) {
+				return
+			}
+		}
+	}
+}
+
 func (p *Peer) setWatched(subject ID, watched bool) {
 	d := p.d
+	setMember(p.watched, subject, watched)
+	if p.view != nil && subject == allSites { // a change of a broker must not visit the sites that may not know it
+		setMember(d.watchingAll, p, watched)
+		return
+	}
 	if d.watchers[subject] == nil {
 		d.watchers[subject] = map[*Peer]struct{}{}
 	}
-	setMember(p.watched, subject, watched)
 	setMember(d.watchers[subject], p, watched)
 	if len(d.watchers[subject]) == 0 {
 		delete(d.watchers, subject)
@@ -337,6 +360,10 @@ func (p *Peer) applyWatches() {
 		delete(p.changedWatches, subject)
 		_, watched := p.watched[subject]
 		setMember(p.unanswered, subject, watched)
+		if subject == allSites && p.view != nil {
+			p.applyWatchOfShown()
+			continue
+		}
 		d.changes.Watches = append(d.changes.Watches, WatchChange{p, d.hostsOf(subject)})
 		if subject != allSites {
 			continue
@@ -351,13 +378,27 @@ func (p *Peer) applyWatches() {
 	}
 }
 
+// applyWatchOfShown acts on the start or end of a watch of all brokers by a site with a view.
+func (p *Peer) applyWatchOfShown() {
+	change := WatchChange{Peer: p}
+	for l := range p.shownSites() {
+		change.Hosts = append(change.Hosts, p.d.hostsOf(l.ID)...)
+		p.offer(l.ID)
+	}
+	p.d.changes.Watches = append(p.d.changes.Watches, change)
+}
+
 // answerWatches adds the state of the newly watched brokers to the output for a site. The answer
 // follows their lists. The records that make them reachable travel on another link.
 func (p *Peer) answerWatches() {
 	d := p.d
 	state := func(id ID) {
-		fields := appendFlag(appendText(nil, id), d.isOnline(id))
-		if l := d.lists[id]; l != nil {
+		l := d.lists[id]
+		isKnown := p.mayKnow(l)
+		isNamed := func(name queuelink.Host) bool { return id == Source{Host: name}.ID() && p.mayWatch(name) }
+		online := d.isOnline(id) && (p.view == nil || isKnown || slices.ContainsFunc(d.serving[id], isNamed))
+		fields := appendFlag(appendText(nil, id), online)
+		if isKnown {
 			fields = binary.AppendUvarint(fields, uint64(max(0, d.Now()-l.offlineSince)))
 		} else {
 			fields = append(fields, 0)
@@ -369,10 +410,8 @@ func (p *Peer) answerWatches() {
 		if subject != allSites {
 			state(subject)
 		} else {
-			for l := range d.sites.all(rootSpan) {
-				if p.isSummed(l) {
-					state(l.ID)
-				}
+			for l := range p.summedLists() {
+				state(l.ID)
 			}
 		}
 		p.out = append(p.out, appendItem(nil, itemWatched, appendText(nil, subject)))

@@ -8,10 +8,12 @@ import "qdrouter/internal/queuelink"
 // answers any later probe at once.
 type wave struct {
 	Announcement
-	parent      *Peer // the peer that sent the first probe; nil at the router that has started the wave
-	waiting     map[*Peer]struct{}
-	hasDispatch bool // a router that the wave has reached has a neighbour that exchanges no lists
-	endsAt      int64
+	parent           *Peer // the peer that sent the first probe; nil at the router that has started the wave
+	waiting          map[*Peer]struct{}
+	hasDispatch      bool // a router that the wave has reached has a neighbour that exchanges no lists
+	endsAt           int64
+	host             queuelink.Host
+	hasProbedViewers bool // the sites with a view have been probed, which must wait until the list has arrived
 }
 
 // A Confirmation reports that all reachable routers can use a version of a broker's list; see
@@ -45,22 +47,37 @@ func (d *Directory) Confirm(id string, list ID) {
 }
 
 func (d *Directory) startWave(id string, a Announcement, host queuelink.Host, parent *Peer) {
-	w := &wave{Announcement: a, parent: parent, waiting: map[*Peer]struct{}{}, hasDispatch: d.HasDispatchNeighbour()}
+	w := &wave{Announcement: a, host: host, parent: parent, waiting: map[*Peer]struct{}{}, hasDispatch: d.HasDispatchNeighbour()}
 	d.setTimer(&w.endsAt, d.Now()+waveLifetime, func() { d.endWave(id) })
 	if l := d.lists[a.ID]; l == nil || d.isRemoteSite(l) {
 		d.UseList(a.ID)
 	}
 	d.waves[id] = w
-	for p := range d.peers {
-		if p == parent {
-			p.openWaves++
-			continue
-		}
-		p.timeProbe(id)
-		if !p.slow {
-			w.waiting[p] = struct{}{}
-		}
-		p.queueItem(appendProbe(nil, id, a, host))
+	if parent != nil {
+		parent.openWaves++
+	}
+	for p := range d.openPeers {
+		p.sendProbe(id, w, a)
+	}
+}
+
+// sendProbe asks the peer whether it can use a version of a list, unless the wave has come from it.
+func (p *Peer) sendProbe(id string, w *wave, a Announcement) {
+	if p == w.parent {
+		return
+	}
+	p.timeProbe(id)
+	if !p.slow {
+		w.waiting[p] = struct{}{}
+	}
+	p.queueItem(appendProbe(nil, id, a, w.host))
+}
+
+// probeViewers passes a wave on to the sites with a view that may know its list l.
+func (d *Directory) probeViewers(id string, w *wave, l *list) {
+	w.hasProbedViewers = true
+	for p := range d.viewersOf(l, d.viewers) {
+		p.sendProbe(id, w, Announcement{w.ID, excerptVersion(w.Version)})
 	}
 }
 
@@ -126,7 +143,14 @@ func (d *Directory) endWave(id string) {
 // [Changes.Confirmed].
 func (d *Directory) advanceWaves() {
 	for id, w := range d.waves {
-		if l := d.lists[w.ID]; len(w.waiting) > 0 || l == nil || l.version < w.Version || !d.isOnline(w.ID) {
+		l := d.lists[w.ID]
+		if l == nil || l.version < w.Version {
+			continue
+		}
+		if !w.hasProbedViewers {
+			d.probeViewers(id, w, l)
+		}
+		if len(w.waiting) > 0 || !d.isOnline(w.ID) {
 			continue
 		}
 		if w.parent == nil {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -14,7 +15,8 @@ import (
 )
 
 // TestHostileEdge runs a restricted edge router that hosts the names from which it may only receive, beside its largest names and costliest
-// templates. A scripted peer with the same rights states other identities and reply addresses. The network's clients notice nothing (QUEUE 2.10).
+// templates. A scripted peer with the same rights states other identities and reply addresses. The network's clients notice nothing (QUEUE 2.10),
+// and the edge router learns no other name (QUEUE 2.16).
 func TestHostileEdge(t *testing.T) {
 	t.Parallel()
 	forEachSeed(t, 8, func(t *testing.T, seed uint64) {
@@ -22,6 +24,11 @@ func TestHostileEdge(t *testing.T) {
 		Simulate(t, Pick(random, time.Millisecond, 30*time.Millisecond), func(s *Simulation) {
 			const rounds = 8
 			w := &hostileEdge{t: s, random: random}
+			s.Network.Overhear("E", func(segment []byte) {
+				if bytes.Contains(segment, []byte("payroll")) {
+					s.Errorf("the edge router has received a name that it may not use: %q", segment)
+				}
+			})
 			w.start(rounds)
 			subscriber := Pick(random, w.hub, w.home).Connect(s).Receiver("commands", DurableSubscriber("d"))
 			for round := range rounds {
@@ -50,7 +57,7 @@ func (w *hostileEdge) start(quota int) {
 	template := func(prefix string) string { return Section("queueTemplate", Attributes{"prefix": prefix}) }
 	names := QueueSection("jobs") + Section("topic", Attributes{"name": "commands"})
 	w.hub, _ = RestrictingHub(w.t)
-	w.home = Interior(w.t, "A", Section("broker", Attributes{"maxQueuesPerTenant": quota}), names, template("site/up"), template(victimTenant+"/q")).Join(w.hub)
+	w.home = Interior(w.t, "A", Section("broker", Attributes{"maxQueuesPerTenant": quota}), names, QueueSection("payroll"), template("site/up"), template(victimTenant+"/q")).Join(w.hub)
 	w.site = Edge(w.t, "E", names, QueueSection(largestName("site/own")))
 	w.uplink = w.hub.Group("hostile", "edge", `"sources": "site/*, jobs, commands, _$qd.*, E", "targets": "site/*, _$qd.*", "managementScope": "none"`)
 	w.direct, w.tenant = w.site.Listen(Attributes{"role": "broker"}), w.home.Listen(Attributes{"multiTenant": true, "policyVhost": victimTenant})

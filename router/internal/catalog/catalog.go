@@ -305,7 +305,8 @@ func (c *Catalog) listsChanged(stamped []directory.Header) {
 }
 
 func (c *Catalog) updateInUse() {
-	c.inUse.Store(len(c.hostsOfRouter) > 0 || c.brokered.Load() > 0 || c.names.KnowsBroker())
+	// A restricted site may know no broker, and yet send to the temporary node of one.
+	c.inUse.Store(len(c.hostsOfRouter) > 0 || c.brokered.Load() > 0 || c.names.KnowsBroker() || c.names.IsRestricted())
 }
 
 // Brokered returns the number of address configurations with Brokered set; see

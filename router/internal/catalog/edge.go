@@ -33,7 +33,7 @@ func sendingOrder(rec queuelink.Record, added bool) int {
 // takeUpdate removes up to one message's worth of records, and returns them with the message body
 // that reports their state: a list of those for which has is true (added), and a list of the others
 // (removed).
-func (due Pending) takeUpdate(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
+func (due Pending) takeUpdate(has func(queuelink.Record) bool, encode func(queuelink.Record) string) (taken []queuelink.Record, body amqp.List) {
 	added, removed, size := amqp.List{}, amqp.List{}, 0
 	for rank := range 3 {
 		for rec := range due {
@@ -49,7 +49,7 @@ func (due Pending) takeUpdate(has func(queuelink.Record) bool) (taken []queuelin
 			}
 			delete(due, rec)
 			taken = append(taken, rec)
-			text := rec.String()
+			text := encode(rec)
 			if exists {
 				added = append(added, text)
 			} else {
@@ -101,7 +101,7 @@ func (c *Catalog) UpdateForUplink(due Pending) (taken []queuelink.Record, body a
 	return due.takeUpdate(func(rec queuelink.Record) bool {
 		s := c.records[rec]
 		return s != nil && s.advertised
-	})
+	}, queuelink.Record.String)
 }
 
 // ApplyUplinkUpdate applies the records that the active interior router has sent.

@@ -12,7 +12,7 @@ func TestAHostCreatesTemporaryNodesBeforeItIsOnline(t *testing.T) {
 	temporaries, online := queuelink.Record{Kind: queuelink.Temporaries, Host: host}, queuelink.Record{Kind: queuelink.Online, Host: host}
 	for range 100 { // the order of a map is random
 		due := Pending{online: {}, temporaries: {}}
-		if taken, _ := due.takeUpdate(func(queuelink.Record) bool { return true }); len(taken) != 2 || taken[0] != temporaries {
+		if taken, _ := due.takeUpdate(func(queuelink.Record) bool { return true }, queuelink.Record.String); len(taken) != 2 || taken[0] != temporaries {
 			t.Fatalf("the records are sent as %v", taken)
 		}
 	}

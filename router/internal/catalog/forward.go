@@ -26,6 +26,9 @@ func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 	case q == nil || len(q.Holders) == 0:
 		d.Unknown = true
 		d.Why = "this router knows no queue or topic of that name: check the name, and that its router is connected"
+		if c.names.IsRestricted() {
+			d.Why += ", and that the interior router's policy has the name among this router's targets"
+		}
 	default:
 		d.Why = "no broker takes messages for it now"
 	}

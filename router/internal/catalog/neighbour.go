@@ -81,6 +81,9 @@ func (c *Catalog) BeginExchange(conn Conn, relation directory.Relation) *directo
 	if who.Trust.IsConfined() {
 		p.MayList = who.MayList
 	}
+	if view, isLimited := who.View(); isLimited && relation == directory.Edge {
+		p.SetView(view)
+	}
 	c.ScheduleReconcile()
 	return p
 }

@@ -26,7 +26,7 @@ func (n *Network) relay(c *conn, from, to *Host, in, out *socket.Pipe) {
 		if !n.arrive(c, from, to, n.latencyOf(from, to)) || err != nil {
 			return
 		}
-		n.deliver(out, segment[:size])
+		n.deliver(to, out, segment[:size])
 		if size == len(segment) && size < segmentSize {
 			segment = make([]byte, segmentSize)
 		}
@@ -34,8 +34,11 @@ func (n *Network) relay(c *conn, from, to *Host, in, out *socket.Pipe) {
 }
 
 // deliver writes to a host. One that has closed its end loses the bytes; the other relay reports its close.
-func (n *Network) deliver(out *socket.Pipe, bytes []byte) {
+func (n *Network) deliver(to *Host, out *socket.Pipe, bytes []byte) {
 	n.observe(bytes)
+	if n.overhear != nil && to.name == n.overheard {
+		n.overhear(bytes)
+	}
 	_, _ = out.Write(bytes)
 }
 
@@ -57,7 +60,7 @@ func (n *Network) relayPackets(c *conn, from, to *Host, in, out *socket.Pipe, fi
 	receiver.Go(func() {
 		for p := range inFlight {
 			if n.arrive(c, from, to, time.Until(p.due)) {
-				n.deliver(out, p.bytes)
+				n.deliver(to, out, p.bytes)
 			}
 		}
 	})

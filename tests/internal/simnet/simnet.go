@@ -29,6 +29,9 @@ const (
 
 // A Network connects hosts. Its addresses are numeric, and are not tied to hosts: an address belongs to the host that listens on it.
 type Network struct {
+	overheard string // see Overhear
+	overhear  func(segment []byte)
+
 	mu         sync.Mutex
 	changed    sync.Cond // signals the end of a fault, of a connection or of an attempt
 	latency    time.Duration
@@ -51,6 +54,9 @@ func New(latency time.Duration) *Network {
 
 // Observe has f called, concurrently, with the bytes of all connections as they arrive. Call it before the first connection is made.
 func (n *Network) Observe(f func(segment []byte)) { n.observe = f }
+
+// Overhear is like [Network.Observe], but for the bytes that arrive at one host.
+func (n *Network) Overhear(host string, f func(segment []byte)) { n.overheard, n.overhear = host, f }
 
 // Close resets all connections and waits for the network's goroutines.
 func (n *Network) Close() {
