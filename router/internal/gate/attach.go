@@ -81,6 +81,8 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 	}
 	if d := p.denied; d != nil && d.Setting == "sources" && h.ResumesSubscription(a) {
 		p.denied, p.routable = nil, false
+	} else if d != nil && d.Setting == "sources" && who.offersOwnTemporary(a) {
+		p.denied = &Denial{Err: ErrTemporaryNotRouted}
 	}
 	if p.denied == nil {
 		p.denied = cmp.Or(who.CheckReserved(h, a, p.name), who.checkOwnership(h, a, p.name), who.checkOverhearing(h.Home(), a, p.name))

@@ -56,6 +56,20 @@ func (who Principal) needsLink(a *amqp.Attach) bool {
 	return who.Role == Edge && IsEdgeLink(a, who.Container) && (!isDownlink || who.impliesID())
 }
 
+// ErrTemporaryNotRouted declines the receiver by which an edge router offers a temporary node of its own
+// broker to ordinary message routing (QUEUE 8.2). Clients reach the node without that link, so neither
+// router reports a failure.
+var ErrTemporaryNotRouted = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess,
+	Description: "link disallowed by local policy: the edge router's temporary node is reached only by broker links"}
+
+// offersOwnTemporary reports whether an attach is an edge router's receiver for the address of a
+// temporary node that its own broker has created.
+func (who Principal) offersOwnTemporary(a *amqp.Attach) bool {
+	host, _, isTemporary := queuelink.ParseTemporaryName(address.Plain(TerminusOf(a).Address))
+	router, _ := host.Names()
+	return who.Role == Edge && a.Role == amqp.RoleReceiver && isTemporary && router == who.Container
+}
+
 // impliesID reports whether the role gives an edge router the id in its open. One that has logged in
 // gets its user name. One without a login gets any id, unless its sources allow [EdgeTracking], as a
 // policy for Qpid Dispatch does, which lists the ids too.
