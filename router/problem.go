@@ -155,6 +155,7 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		case e.What == incident.DuplicateRouter && r.pathsToEdge(e.Container) > 1:
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
 		case !isRecentLoss || reached || r.pathsToEdge(e.Container) > 0:
+		case e.ConnectionID != 0 && r.isForgottenSince(e.Container, e.Time):
 		case e.ConnectionID != 0:
 			lost(problem.Warning, e.Reason)
 		case known:
@@ -163,6 +164,13 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 			lost(problem.Info, "router "+e.Container+", which is no longer part of the network")
 		}
 	}
+}
+
+// isForgottenSince reports whether an operator has forgotten the brokers of a router since a time, and
+// so does not expect it to return.
+func (r *Router) isForgottenSince(id string, since time.Time) (is bool) {
+	r.callCore(func(co *core) { is = co.catalog.Lists().ForgottenAt(id) >= since.UnixMilli() })
+	return is
 }
 
 // noteCut records that a connection between routers has ended without a close frame.

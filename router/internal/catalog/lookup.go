@@ -287,6 +287,7 @@ type Lists interface {
 	// Brokers.
 	Brokers() []directory.Broker
 	FindBroker(directory.ID) (directory.Broker, bool)
+	ForgottenAt(router string) int64
 	Locations(prefix string) []directory.Location
 	KnowsOtherBroker() (known, online bool)
 	ListAt(queuelink.Host) directory.ID
