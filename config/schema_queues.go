@@ -138,6 +138,8 @@ var forwardAttributes = []Attribute{
 		Description: "address of a queue or topic, anywhere in the network, to which the messages are moved. They wait here while it is full, missing or unreachable. Consumers are refused while it is set"},
 	{Name: "forwardWait", Type: String, Wire: "string", Nullable: true,
 		Description: "why messages wait for the address in forwardTo. Null if none do"},
+	{Name: "forwardRouters", Type: List, Wire: "list<string>", Nullable: true,
+		Description: "ids of the routers that have the address in forwardTo, as far as this router knows. It omits a restricted edge router that may not host the name"},
 	{Name: "forwardRejected", Type: Integer, Wire: "ulong", Graph: true,
 		Description: "number of messages that stay because the address in forwardTo has rejected them, and no deadLetterAddress takes them"},
 	{Name: "forwardRejection", Type: String, Wire: "string", Nullable: true,

@@ -20,8 +20,9 @@ var longQueue = config.LongName("queue")
 type queueRow struct {
 	broker string
 	broker.QueueInfo
-	now  time.Time
-	node broker.List // has only this queue, for the attributes that are read on request
+	now   time.Time
+	node  broker.List    // has only this queue, for the attributes that are read on request
+	names queueDirectory // nil in a row that is not shown
 }
 
 func (q *queueRow) identity() string { return q.broker + "/" + q.Definition.Name }
@@ -105,6 +106,7 @@ var queueColumns = columns[queueRow]{
 
 	"forwardTo":        func(q *queueRow) any { return orNull(q.Definition.Forward.To) },
 	"forwardWait":      func(q *queueRow) any { return orNull(q.ForwardWait) },
+	"forwardRouters":   (*queueRow).forwardRouters,
 	"forwardRejected":  func(q *queueRow) any { return uint64(q.ForwardRejected) },
 	"forwardRejection": func(q *queueRow) any { return orNull(q.ForwardRejection) },
 
@@ -139,7 +141,7 @@ var queueType = nodeType[queueRow]{broker.AllKinds &^ broker.KindTopic, queueCol
 func readQueueRows(a *Agent, broker string, nodes broker.List) []queueRow {
 	rows, now := make([]queueRow, nodes.Len()), a.now()
 	for i, info := range nodes.Queues() {
-		rows[i] = queueRow{broker, info, now, nodes.Slice(i, i+1)}
+		rows[i] = queueRow{broker, info, now, nodes.Slice(i, i+1), a.core}
 	}
 	return rows
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/forwardloop"
@@ -138,4 +139,16 @@ func opensSubscription(sources *address.List, name, user string) bool {
 		}
 	}
 	return !queuelink.LacksDeclared(sources, name, user)
+}
+
+// forwardRouters returns the routers that have the address in a queue's forwardTo, or nil if it does not forward.
+func (q *queueRow) forwardRouters() any {
+	if q.Definition.Forward.To == "" || q.names == nil {
+		return nil
+	}
+	ids := amqp.List{}
+	for _, id := range q.names.RoutersWith(address.Plain(q.Definition.Forward.To)) {
+		ids = append(ids, id)
+	}
+	return ids
 }

@@ -40,7 +40,11 @@ func (d *diagnosis) explainSharedName() {
 		}
 	}
 	isTopic := !slices.ContainsFunc(d.queues, func(q *queueState) bool { return !q.isSubscription() || q.text("name") == d.address })
-	if f, found := compare.ForwardTarget(d.address, isTopic, hosts); found {
+	var known []any
+	for _, q := range d.forwarders {
+		known = append(known, q.get("forwardRouters"))
+	}
+	if f, found := compare.ForwardTarget(d.address, isTopic, hosts, known); found {
 		d.add(d.net.reasonOf(codeForwardShards, f))
 	}
 }

@@ -100,10 +100,11 @@ func (n *network) comparedAddresses(routers []*polledRouter) map[string]*compare
 
 // compareForwardTargets returns the targets of forwardTo that several sites have.
 func (n *network) compareForwardTargets(routers map[string]*polledRouter) (found []compare.Finding) {
-	targets := map[string]bool{}
+	targets := map[string][]any{} // the forwardRouters of the queues that forward to each name
 	for _, q := range n.Queues {
 		if q.ForwardTo != "" && q.Site == "" && !q.Lost {
-			targets[address.Plain(q.ForwardTo)] = true
+			to := address.Plain(q.ForwardTo)
+			targets[to] = append(targets[to], q.forwardRouters)
 		}
 	}
 	if len(targets) == 0 {
@@ -117,7 +118,7 @@ func (n *network) compareForwardTargets(routers map[string]*polledRouter) (found
 				hosts = append(hosts, compare.Host{Router: id, IsEdge: r.state.Mode == "edge"})
 			}
 		}
-		if f, isShared := compare.ForwardTarget(name, hosted[name].isTopic, hosts); isShared {
+		if f, isShared := compare.ForwardTarget(name, hosted[name].isTopic, hosts, targets[name]); isShared {
 			found = append(found, f)
 		}
 	}

@@ -516,7 +516,7 @@ var wantedColumns = map[string][]string{
 		"acceptedCount", "rejectedCount", "deliveriesStuck", "creditAvailable", "peer", "blockedReason"},
 	"router.address": {"key", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",
 		"deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
-	"queue": {"name", "broker", "topic", "forwardTo", "problems",
+	"queue": {"name", "broker", "topic", "forwardTo", "forwardRouters", "problems",
 		"msgDepth", "byteDepth", "unsettled", "scheduledCount", "producerCount", "consumerCount", "flowStopped",
 		"msgTotalEnqueues", "msgTotalDequeues", "deadLettered", "oldestAgeSeconds", "replicaState", "durable", "generateQueueEvents", "undeliverable",
 		"deadLettersWaiting", "maxCount", "site"},

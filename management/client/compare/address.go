@@ -169,8 +169,15 @@ type Host struct {
 }
 
 // ForwardTarget finds a target of forwardTo to which several sites have given one name, which is
-// rarely meant.
-func ForwardTarget(name string, isTopic bool, hosts []Host) (f Finding, found bool) {
+// rarely meant. known has, for each queue that forwards there, the value of its forwardRouters. A host
+// that none of them knows does not count: policy may have refused its copy.
+func ForwardTarget(name string, isTopic bool, hosts []Host, known []any) (f Finding, found bool) {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool {
+		return !slices.ContainsFunc(known, func(routers any) bool {
+			ids, isStated := routers.([]any) // a router before 0.6.0 does not state them
+			return !isStated || slices.Contains(ids, any(h.Router))
+		})
+	})
 	effect := "a message that is forwarded to it is stored at only one of them"
 	if isTopic {
 		effect = "nothing is forwarded to it"

@@ -168,6 +168,19 @@ func TestDoctorFindsNamesThatSitesShare(t *testing.T) {
 	})
 }
 
+// A site's copy of a name that policy has refused does not keep messages from the other site.
+func TestDoctorIgnoresARefusedCopyOfAForwardTarget(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, port := RestrictingHub(t, TopicSection("prices"), Forwarding("subscription", "prices::s", "shop"))
+		shop, clone := Edge(t, "S1", TopicSection("shop")).Join(hub), Edge(t, "E", TopicSection("shop"))
+		clone.ConnectTo(port)
+		Start(hub, shop, clone)
+		hub.AwaitOnline(shop, clone)
+		t.ExpectReport(hub, "doctor", "may host only", "both have shop")
+	})
+}
+
 // MG 9, QUEUE 14.3.
 func TestForwardingHasTheRightsAndQuotasOfItsUser(t *testing.T) {
 	t.Parallel()
