@@ -1,6 +1,8 @@
 package directory
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"qdrouter/internal/queuelink"
@@ -38,6 +40,26 @@ func TestHandOver(t *testing.T) {
 			if len(holders) != 1 || isNew != c.want || (hub.Rival("new", "E") == "") != c.want {
 				t.Errorf("%s: at %s, the queue is in %d lists such as %s", name, hub.Router, len(holders), holders[0].list.ID)
 			}
+		}
+	}
+}
+
+// QUEUE 2.10: another router never lacks the names, even if the new list takes several messages.
+func TestHandOverLeavesNoGap(t *testing.T) {
+	for range 10 { // the order of a peer's pending lists is random
+		n := newNetwork(t)
+		hubs, old := n.chain("Hub", "Hub2"), n.addSite("E")
+		for i := range 100 {
+			old.names[named(fmt.Sprint(i, strings.Repeat("x", messageSize/50)))] = queue
+		}
+		n.connect(old.put(named("jobs"), queue), hubs[0])
+		old.isolate()
+		hubs[0].HandOver("new", "E", func(Key) bool { return true })
+		for n.wires[0].carry(1) {
+			n.expect("jobs", "queue wait / wait", hubs[1])
+		}
+		if rival := hubs[1].Rival("new", "E"); rival != "" {
+			t.Fatalf("the other router still has the earlier list of %s", rival)
 		}
 	}
 }
