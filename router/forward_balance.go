@@ -81,7 +81,7 @@ func (r *Router) closestRemote(m *message, a *addressEntry, f *forwarding) *outL
 func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*outLink, *remoteLoad) {
 	in := m.in
 	if f.outs.len() == 1 && len(f.remotes) == 0 {
-		if out := f.outs.at(0); out.conn != m.excludedConn {
+		if out := f.outs.at(0); m.isLocalCandidate(out) {
 			return out, nil
 		}
 		return nil, nil
@@ -116,7 +116,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 			chunk = chunk[1:]
 			k++
 			looked++
-			if out.conn == m.excludedConn {
+			if !m.isLocalCandidate(out) {
 				continue
 			}
 			load, fits := m.weigh(out, int64(out.load.Load())+out.trackedBacklog(), &out.pace)
@@ -140,10 +140,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 		origin := m.ingressRouter(r)
 		for _, n := range f.remotes {
 			rt := n.route.Load()
-			if rt.via == nil || !rt.origins.Has(origin) {
-				continue
-			}
-			out := m.linkTo(rt.via, a)
+			out := m.remoteCandidate(rt, a, origin)
 			if out == nil {
 				continue
 			}
@@ -171,6 +168,19 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 		in.lengthenRun(n, int(best.load.Load()), bestFits)
 	}
 	return best, track
+}
+
+// isLocalCandidate reports whether balancing may give m to a consumer at this router.
+func (m *message) isLocalCandidate(out *outLink) bool { return out.conn != m.excludedConn }
+
+// remoteCandidate returns the link on which balancing may send m along rt, the route to a router with consumers
+// of a. It returns nil if there is no such link, or if this router is not on the path to that router from origin,
+// the message's ingress router.
+func (m *message) remoteCandidate(rt *nodeRoute, a *addressEntry, origin int) *outLink {
+	if rt.via == nil || !rt.origins.Has(origin) {
+		return nil
+	}
+	return m.linkTo(rt.via, a)
 }
 
 // detour returns the link for a presettled message that balancing would drop, because this router is not on
@@ -204,14 +214,11 @@ func (r *Router) isOnPathToFallback(m *message) bool {
 	}
 	f, origin := h.addr.fwd.Load(), m.ingressRouter(r)
 	for i := range min(f.outs.len(), maxSearchedLinks) {
-		if f.outs.at(i).conn != m.excludedConn {
+		if m.isLocalCandidate(f.outs.at(i)) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(f.remotes, func(n *node) bool {
-		rt := n.route.Load()
-		return rt.via != nil && rt.origins.Has(origin) && m.linkTo(rt.via, h.addr) != nil
-	})
+	return slices.ContainsFunc(f.remotes, func(n *node) bool { return m.remoteCandidate(n.route.Load(), h.addr, origin) != nil })
 }
 
 // isBetterConsumer reports whether balancing prefers a candidate to the best link so far. A link
