@@ -82,6 +82,10 @@ func (who Principal) CheckID() *amqp.Error {
 //
 // Between different users or groups, the better title has the id. Between equal titles, an id that
 // only the role implies for either stays with the router that had it first.
+//
+// This is the check of permissions, at the attach. It sees only this interior router's connections, but also
+// those that state no claim, such as Qpid Dispatch's. [succession.Table] then decides among the claims of the
+// whole network, whatever their users are. Both rank titles by [succession.Title.Compare].
 func (who Principal) ClaimID(id string, holders []Principal, forgetRival string) (displaced []int, refusal *amqp.Error) {
 	title := who.TitleTo(id)
 	for i, holder := range holders {

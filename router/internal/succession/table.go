@@ -244,7 +244,9 @@ func (t *Table) replacePredecessors(x *contest) []contender {
 	return slices.DeleteFunc(all, func(c contender) bool { return abandoned[c.Ticket] })
 }
 
-// displaceLesser ends the claims whose title is not the best. It returns the remaining claims of all.
+// displaceLesser ends this router's claims whose title is not the best in the network. It returns the remaining
+// claims of all. It covers the rivals that gate.Principal.ClaimID cannot see at an attach: claims at other interior
+// routers, and claims that wait. ClaimID covers the edge routers that state no claim.
 func (t *Table) displaceLesser(x *contest, all []contender) []contender {
 	if len(all) == 0 {
 		return all
