@@ -33,13 +33,19 @@ func (s *subscription) expireValue(k *core, seq queue.Seq, m *queue.Message) (is
 	return true
 }
 
+// purgeValues is [Broker.PurgeSelected] for values, the queue of that name with a topic's retained values.
+func (b *Broker) purgeValues(name string, values *node, s Selection, most int) (count int, err error) {
+	return b.moveEach(name, s, most, func(k *core, n *node, seq queue.Seq, m *queue.Message) (bool, error) {
+		if n != values {
+			return false, errDeletedMeanwhile(name)
+		}
+		return purgeValue(k, values, seq, m)
+	})
+}
+
 // purgeValue removes the retained value m, and deletes its key at the targets of the subscriptions
 // that forward it.
 func purgeValue(k *core, values *node, seq queue.Seq, m *queue.Message) (bool, error) {
-	if !values.holdsRetained() { // only its name is like that of a topic's values
-		values.removeMessage(k, seq, m.Durable, queue.Purged)
-		return true, nil
-	}
 	t := values.subscription.topic
 	if t.retained.publishing > 0 {
 		return false, errors.New("the topic is in the middle of a large publish: try again")
