@@ -61,10 +61,17 @@ func (b *Broker) BrowseSelected(name string, s Selection, f func(*Browsed) (more
 // has removed the message from the queue n.
 type taker func(k *core, n *node, seq queue.Seq, m *queue.Message) (taken bool, err error)
 
+// A chunkTaker returns the taker for one chunk of the messages of n. The lock is held until the chunk
+// ends, so the taker can use what was looked up for it.
+type chunkTaker func(k *core, n *node) taker
+
+// forEveryChunk returns a chunkTaker that always returns take.
+func forEveryChunk(take taker) chunkTaker { return func(*core, *node) taker { return take } }
+
 // takeSelected passes the selected messages of a queue, oldest first, to a function that removes
 // them, and returns how many were removed. It leaves out damaged messages, and those that consumers
 // have acquired since the scan.
-func (b *Broker) takeSelected(name string, s Selection, most int, take taker) (count int, err error) {
+func (b *Broker) takeSelected(name string, s Selection, most int, takerFor chunkTaker) (count int, err error) {
 	offered := false
 	err = b.scan(name, s, func(scanned *node, found []Browsed) (bool, error) {
 		err := b.executeOnQueue(name, func(k *core, n *node) error {
@@ -74,6 +81,7 @@ func (b *Broker) takeSelected(name string, s Selection, most int, take taker) (c
 			if n.role == queue.Copy {
 				return errIsReplica(name)
 			}
+			take := takerFor(k, n)
 			for _, f := range found {
 				m, waiting := n.q.GetWaiting(f.Seq)
 				if !waiting || (f.Payload == nil && f.Size > 0) {

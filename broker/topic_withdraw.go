@@ -35,28 +35,42 @@ func (s *subscription) expireValue(k *core, seq queue.Seq, m *queue.Message) (is
 
 // purgeValues is [Broker.PurgeSelected] for values, the queue of that name with a topic's retained values.
 func (b *Broker) purgeValues(name string, values *node, s Selection, most int) (count int, err error) {
-	return b.moveEach(name, s, most, func(k *core, n *node, seq queue.Seq, m *queue.Message) (bool, error) {
-		if n != values {
-			return false, errDeletedMeanwhile(name)
+	return b.moveEach(name, s, most, func(k *core, _ *node) taker {
+		forwarders := values.subscription.topic.valueForwarders(k)
+		return func(k *core, n *node, seq queue.Seq, m *queue.Message) (bool, error) {
+			if n != values {
+				return false, errDeletedMeanwhile(name)
+			}
+			return purgeValue(k, values, forwarders, seq, m)
 		}
-		return purgeValue(k, values, seq, m)
 	})
 }
 
-// purgeValue removes the retained value m, and deletes its key at the targets of the subscriptions
-// that forward it.
-func purgeValue(k *core, values *node, seq queue.Seq, m *queue.Message) (bool, error) {
+// valueForwarders returns the subscriptions that forward the topic's retained values.
+func (t *topic) valueForwarders(k *core) (found []*node) {
+	for n := range k.forwarders {
+		if s := n.subscription; s.forwardsValues() && t.node != nil && t.reaches(k, s) {
+			found = append(found, n)
+		}
+	}
+	k.work += len(k.forwarders)
+	return found
+}
+
+// purgeValue removes the retained value m, and deletes its key at the targets of those forwarders
+// whose selectors match it.
+func purgeValue(k *core, values *node, forwarders []*node, seq queue.Seq, m *queue.Message) (bool, error) {
 	t := values.subscription.topic
 	if t.retained.publishing > 0 {
 		return false, errors.New("the topic is in the middle of a large publish: try again")
 	}
 	var forwarding []*node
-	for n := range k.forwarders {
-		if s := n.subscription; s.forwardsValues() && t.node != nil && t.reaches(k, s) && s.selectsValue(k, m) {
+	for _, n := range forwarders {
+		if n.subscription.selectsValue(k, m) {
 			forwarding = append(forwarding, n)
 		}
 	}
-	k.work += len(k.forwarders)
+	k.work += len(forwarders)
 	b := k.batchForAll(append(forwarding, values), true)
 	for _, n := range forwarding {
 		n.subscription.placeDeletion(k, b, new((&publication{topic: t.node, m: *m}).copyFor(k, n)))
