@@ -108,7 +108,7 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 	k.work += int(letter.Size >> 14) // for copying the payload
 	letter.Arrived = k.now
 	letter.Duplicate = 0
-	if e := topic.prepareMessage(k, &letter); e != nil {
+	if _, e := topic.prepareMessage(k, &letter); e != nil {
 		d.refuse(k, n, seq, c, e)
 		return
 	}
@@ -148,7 +148,7 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 // original is the payload that it has in n.
 func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
-	matched = topic.topic.applyRetention(k, letter, matched)
+	matched = topic.topic.applyRetention(k, letter, payload.Retention{}, matched)
 	topic.enterTopic(k, letter, matched)
 	copies := newPublication(k, topic, letter, matched)
 	copies.noteFork(k, matched)

@@ -60,21 +60,25 @@ func (t *topic) ensureValues(k *core, n *node) *amqp.Error {
 
 // applyRetention removes from matched the subscriptions that are not to get a copy of the published
 // message m now. The caller must enqueue the copies before it releases the lock, or else call
-// holdReaders first.
-func (t *topic) applyRetention(k *core, m *queue.Message, matched []*node) []*node {
+// holdReaders first. r saves reading the payload again; it may be the zero value.
+func (t *topic) applyRetention(k *core, m *queue.Message, r payload.Retention, matched []*node) []*node {
 	values := t.retained.values
 	if values == nil || !slices.Contains(matched, values) {
 		return matched
 	}
-	switch key := values.q.Definition.LastValueKey; {
-	case !payload.HasValue(m.Payload, key):
+	key := values.q.Definition.LastValueKey
+	if r.Key != key {
+		r = payload.ReadRetention(m.Payload, key)
+	}
+	switch {
+	case !r.HasValue:
 		if values.isEmpty() && values.mayLogLoss(k) {
 			k.logIncident(values, problem.Configuration, problem.Info, "the topic %q retains nothing, because its messages lack the application property %q (lastValueKey)", t.name, key)
 		}
 		return slices.DeleteFunc(matched, func(s *node) bool { return s == values })
 	case m.Duplicate != 0 && values.q.Remembers(m.Duplicate): // a later subscription does not remember the id, and would get an old value
 		return slices.DeleteFunc(matched, func(s *node) bool { return s != values })
-	case payload.Deletes(m.Payload):
+	case r.Deletes:
 		return matched
 	}
 	return slices.DeleteFunc(matched, func(s *node) bool { return s.subscription.readsLater(t) })

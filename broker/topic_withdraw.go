@@ -21,7 +21,7 @@ func (s *subscription) forwardsValues() bool {
 // an older value of its key, which would otherwise stay for ever. It reports false if m has no key. m has its payload.
 func (s *subscription) expireValue(k *core, seq queue.Seq, m *queue.Message) (isValue bool) {
 	switch n := s.n; {
-	case !payload.HasValue(m.Payload, n.q.Definition.LastValueKey):
+	case !payload.ReadRetention(m.Payload, n.q.Definition.LastValueKey).HasValue:
 		return false
 	case n.q.Leaving(seq): // a newer value has replaced it
 	case n.q.HasUnscanned(): // the deletion could replace a newer value that is not yet known to have this key

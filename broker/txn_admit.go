@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -86,7 +87,7 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
 	}
-	matched = p.n.topic.applyRetention(k, &p.m, matched)
+	matched = p.n.topic.applyRetention(k, &p.m, payload.Retention{}, matched)
 	copies := newPublication(k, p.n, &p.m, matched)
 	for _, n := range matched {
 		k.work++

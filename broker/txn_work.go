@@ -110,7 +110,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	}
 	m.Format = from.format
 	n.limitSentTTL(k, &m)
-	if e := n.prepareMessage(k, &m); e != nil {
+	if _, e := n.prepareMessage(k, &m); e != nil {
 		return e
 	}
 	if e := k.errStorage(n, &m, false); e != nil {

@@ -24,13 +24,41 @@ func applicationProperty(payload []byte, name string) amqp.Raw {
 	return queuelink.Lookup(s.ApplicationProperties.Value(payload), amqp.Symbol(name))
 }
 
-// HasValue reports whether a payload has the application property key.
-func HasValue(payload []byte, key string) bool { return !applicationProperty(payload, key).IsNull() }
+// A Retention is what the application properties of a payload mean to a topic with retained values.
+type Retention struct {
+	Key      string // the topic's lastValueKey, for which the payload was read
+	HasValue bool   // the payload has the property Key
+	Deletes  bool   // see [Deletes]
+	IsMarked bool   // the payload has retainedProperty
+}
 
-// Deletes reports whether a payload asks to delete the retained value of its key. The property may be
-// the text "true" too, which is all that some tools can send.
-func Deletes(payload []byte) bool {
-	v := applicationProperty(payload, deleteProperty)
+// ReadRetention reads the Retention of a payload in one pass. Of a repeated property, the first counts.
+func ReadRetention(payload []byte, key string) Retention {
+	s, err := amqp.WalkMessage(payload, amqp.DepthApplicationProperties, true)
+	if err != nil {
+		return Retention{Key: key}
+	}
+	var ofKey, ofDelete amqp.Raw
+	isMarked := false
+	it, _ := amqp.IterMap(s.ApplicationProperties.Value(payload))
+	for encoded, value, ok := it.Next(); ok; encoded, value, ok = it.Next() {
+		name, _ := encoded.Text()
+		if ofKey == nil && string(name) == key {
+			ofKey = value
+		}
+		if ofDelete == nil && string(name) == deleteProperty {
+			ofDelete = value
+		}
+		isMarked = isMarked || string(name) == retainedProperty
+	}
+	return Retention{Key: key, HasValue: !ofKey.IsNull(), Deletes: isTrue(ofDelete), IsMarked: isMarked}
+}
+
+// Deletes reports whether a payload asks to delete the retained value of its key.
+func Deletes(payload []byte) bool { return isTrue(applicationProperty(payload, deleteProperty)) }
+
+// isTrue reports whether a property is true, or the text "true", which is all that some tools can send.
+func isTrue(v amqp.Raw) bool {
 	if text, ok := v.Text(); ok {
 		return string(text) == "true"
 	}
@@ -51,12 +79,15 @@ var (
 // properties, as every retained value has.
 func AsRetained(payload []byte) []byte { return withMark(payload, retainedEntry) }
 
-// AsLive returns a payload without retainedProperty, which only a subscription's own topic may set.
-func AsLive(payload []byte) []byte {
-	if applicationProperty(payload, retainedProperty) == nil {
-		return payload
+// AsLive returns a payload without retainedProperty, which only a subscription's own topic may set. It
+// also returns the result's Retention for key.
+func AsLive(payload []byte, key string) ([]byte, Retention) {
+	r := ReadRetention(payload, key)
+	if !r.IsMarked {
+		return payload, r
 	}
-	return withMark(payload, nil)
+	payload = withMark(payload, nil)
+	return payload, ReadRetention(payload, key)
 }
 
 func withMark(payload, entry []byte) []byte {

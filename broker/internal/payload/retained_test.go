@@ -28,3 +28,23 @@ func TestOnlyTrueDeletes(t *testing.T) {
 		}
 	}
 }
+
+func TestAsLiveRemovesTheMarkAndReadsTheRest(t *testing.T) {
+	key, mark, deletion := amqp.MapEntry{Key: "key", Value: "v"}, amqp.MapEntry{Key: retainedProperty, Value: true}, amqp.MapEntry{Key: deleteProperty, Value: true}
+	for name, tt := range map[string]struct {
+		properties        amqp.Map
+		hasValue, deletes bool
+	}{
+		"no properties":       {nil, false, false},
+		"a value":             {amqp.Map{key}, true, false},
+		"a null key":          {amqp.Map{{Key: "key"}}, false, false},
+		"a repeated property": {amqp.Map{{Key: "key"}, key}, false, false},
+		"a marked value":      {amqp.Map{mark, key}, true, false},
+		"a deletion":          {amqp.Map{deletion, key}, true, true},
+	} {
+		live, got := AsLive(withProperties(tt.properties), "key")
+		if want := (Retention{Key: "key", HasValue: tt.hasValue, Deletes: tt.deletes}); got != want || applicationProperty(live, retainedProperty) != nil {
+			t.Errorf("%s: got %+v and the payload %q", name, got, live)
+		}
+	}
+}
