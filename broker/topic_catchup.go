@@ -245,7 +245,7 @@ func (c *valueChunk) copy(k *core, t *topic, seq queue.Seq, m queue.Message) {
 	b := c.batch(k)
 	copied := b.newMessage()
 	*copied = m
-	b.ops = s.n.q.Place(b.ops, s.n.q.Next(), copied)
+	b.ops = s.n.q.PlaceCopy(b.ops, copied, values.q, seq)
 }
 
 // selectsValue reports whether the subscription's selector matches a retained value.

@@ -66,6 +66,19 @@ func (q *Queue) ValueOfNew(m *Message) Value {
 	return v
 }
 
+// PlaceCopy appends m to the queue whatever its limits are, like [Queue.Place]. m is a copy of the message s of
+// source, and has the same key property. If both queues hash that property alike, the payload is not read again.
+func (q *Queue) PlaceCopy(b []Op, m *Message, source *Queue, s Seq) []Op {
+	d, from, x := q.Definition, source.Definition, source.values()
+	if x != nil && !q.gone && q.KeepsLastValues() && d.LastValueKey == from.LastValueKey && !d.Subscription.Wildcard && !from.Subscription.Wildcard {
+		if known, ok := x.messages[s]; ok {
+			q.nextSeq++
+			return q.enqueue(b, q.nextSeq-1, m, known.value)
+		}
+	}
+	return q.Place(b, q.Next(), m)
+}
+
 // values returns the queue's last-value index, or nil if it has none.
 func (q *Queue) values() *lastValues {
 	if q.extras == nil {
