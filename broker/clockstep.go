@@ -90,7 +90,7 @@ func (n *node) followClockStep(k *core, step queue.ClockStep) {
 		n.schedule(k)
 	}
 	if n.wake != nil {
-		n.wake.due = 0 // it is a time of the clock before the step
+		n.wake.due = 0 // the timer's due time was computed before the step
 	}
 	for i := range n.parked.messages {
 		step.MoveTimes(&n.parked.messages[i].m)

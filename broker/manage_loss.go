@@ -100,7 +100,7 @@ var lossySettings = []lossySetting{
 	{[]string{"lastValueKey"}, false, func(_ *core, h *node, c *change) int64 {
 		if !c.setsKey() {
 			return 0
-		} else if h.holdsRetained() { // none of the values may have the new key
+		} else if h.holdsRetained() { // a retained value that lacks the new key is dropped, and all may lack it
 			return h.q.Stats().Count
 		}
 		return max(0, h.q.Stats().Count+c.incoming.count-1)

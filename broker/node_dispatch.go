@@ -135,8 +135,8 @@ type wakeTimer struct {
 	due   int64 // the due time that it is set for, in Unix milliseconds; 0 = it has fired
 }
 
-// maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because the timer stands still
-// while the machine is suspended.
+// maxWakeInterval is the longest wait of a wakeTimer, in milliseconds. A timer does not count the time
+// for which the machine is suspended, so this bounds how late a delayed message is after a resume.
 const maxWakeInterval = 10_000
 
 // wakeDelayed makes the delayed messages that are due available, removes expired ones, and sets the

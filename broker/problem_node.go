@@ -49,7 +49,7 @@ func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 		return nil
 	}
 	j := judgement{k: k, n: n, d: n.q.Definition, info: n.info(k), recent: n.recentTraffic(k), least: least}
-	if n.holdsRetained() { // its messages are meant to stay, and to expire
+	if n.holdsRetained() { // retained values have no consumer, and may be old or expire, so only a reached limit is a problem
 		j.limit()
 		return j.found
 	}

@@ -71,7 +71,7 @@ func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 		return done
 	}
 	a := &p.messages[0]
-	if a.match == nil || (t.retained.values != nil && a.match.isOutdated(k)) { // a new subscription may have read the values without this one
+	if a.match == nil || (t.retained.values != nil && a.match.isOutdated(k)) { // a new subscription may have read the retained values, which lack this message
 		a.match = t.newMatch(k, n, &a.m, a.l.container)
 	}
 	x := a.match

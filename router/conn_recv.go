@@ -39,7 +39,7 @@ type connReader struct {
 
 	lastAttachTurn *attachTurn
 	congestedBytes int       // output that this reader has added to congested connections since it last waited
-	withoutUplink  linkDrops // see noteUndeliverable
+	withoutUplink  linkDrops // presettled messages that were dropped for lack of an uplink, and are not yet reported
 
 	tracing     *Tracing        // the tracing settings for the current read; nil = tracing is off
 	taps        []*tap.Tap      // the taps that are open during the current read

@@ -18,7 +18,7 @@ import (
 // This file connects the router to package succession, which decides whether a router's new
 // connection replaces an older one, and which connection has the id of an edge router (EDGE 7).
 
-// successions is the router's state for that. The core owns it.
+// successions is the router's state for replacing connections and for deciding on the ids of edge routers. The core owns it.
 type successions struct {
 	claims *succession.Table
 	books  map[string]succession.Book // by the host:port of inter-router connectors; all uplinks share ""
@@ -26,15 +26,15 @@ type successions struct {
 	reports map[string]*Timer
 }
 
-// connSuccession is the part of that state that belongs to one connection. The core owns it.
+// connSuccession is one connection's part of the state in successions. The core owns it.
 type connSuccession struct {
-	secret succession.Secret // set if this router has stated the connection's ticket
-	ticket succession.Ticket // set if the peer has
+	secret succession.Secret // the secret of the connection's ticket, if this router has stated that ticket
+	ticket succession.Ticket // the connection's ticket, if the peer has stated it
 	waits  bool              // the peer is an edge router whose claim to its id is not admitted
 
-	held      map[*link]heldAttach // the attaches that wait for that; nil once they are released
-	heldCount int                  // how many have been held
-	heldBytes atomic.Int64         // their size, which the reader charges to the connection's links
+	held      map[*link]heldAttach // the attaches that wait until the claim is admitted; nil once they are released
+	heldCount int                  // the number of attaches held so far, which gives each its order
+	heldBytes atomic.Int64         // the encoded size of the held attaches, which counts as memory of the connection's links
 }
 
 // A heldAttach is the attach of a link whose connection waits for its id.

@@ -17,7 +17,7 @@ func (x claimant) Refuse(id, place string) {
 	co := &x.c.r.core
 	const text = "two edge routers have the id %s: the one %s keeps it, and the later one %s is refused; give each a unique id"
 	co.reportDuplicateID(x.c, id, fmt.Sprintf(text, id, place, x.Place()))
-	var lapse *Timer // a duplicate that still runs is refused again before that
+	var lapse *Timer // ends the report, unless the duplicate is refused again first
 	lapse = co.after(duplicateEdgeDelay, func() {
 		if co.successions.reports[id] == lapse {
 			co.clearDuplicateID(id)
@@ -30,7 +30,7 @@ func (x claimant) Refuse(id, place string) {
 	co.closeEdge(x.c, &amqp.Error{Condition: condDuplicateID, Description: fmt.Sprintf(text, id, place, x.Place())})
 }
 
-// noteDuplicateID notes it at an edge router if its interior router has closed c because of a duplicate id.
+// noteDuplicateID records an edge router's refusal, if its interior router has closed c because of a duplicate id.
 // The reader of c calls it before it posts the connection's end.
 func (c *Conn) noteDuplicateID(closedWith *amqp.Error) {
 	if closedWith.Condition != condDuplicateID || c.opts.Role != RoleEdge || c.opts.Incoming {
@@ -44,7 +44,7 @@ func (c *Conn) noteDuplicateID(closedWith *amqp.Error) {
 	}})
 }
 
-// noteOwnID handles it at an edge router that the interior router has given c the router's id.
+// noteOwnID ends an edge router's refusal as a duplicate, once its interior router has given c the router's id.
 func (co *core) noteOwnID(c *Conn) {
 	co.successions.books[c.bookName()] = co.successions.books[c.bookName()].Admitted()
 	co.uplink.duplicate.Store(nil)

@@ -25,7 +25,7 @@ type addressEntry struct {
 	removed atomic.Bool   // no longer in the table; look the key up again
 
 	servedAtStop atomic.Bool // it had a destination when the router's stop began; see beginStop
-	servedBeyond atomic.Bool // an edge router's latest uplink, which may have ended, has led to a destination of it
+	servedBeyond atomic.Bool // at an edge router: the address had a destination beyond the latest uplink, which may have ended
 
 	AddressCounts
 

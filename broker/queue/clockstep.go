@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Origins says by whose clock a message has its times, which decides whether a step of the broker's
+// Origins says which clocks a message's expiry and due times come from, which decides whether a step of the broker's
 // clock moves them (QUEUE 13.11). It is not stored: the zero value means that the broker does not know.
 type Origins uint8
 

@@ -27,8 +27,8 @@ type entry struct {
 	expires       int64
 	size          uint32
 	deliveryCount uint32 // the delivery-count
-	arrivedLow    uint32
-	arrivedHigh   uint16 // its top bits are Message.Origins
+	arrivedLow    uint32 // the low 32 bits of the arrival time
+	arrivedHigh   uint16 // the high 13 bits of the arrival time, and Message.Origins in the 3 bits above them
 	state         entryState
 }
 

@@ -70,7 +70,7 @@ type Message struct {
 	// that was then lost. These do not count as failed deliveries.
 	Suspect     uint8
 	Lacks       Fields  // what the payload is known not to have; not stored
-	Origins     Origins // by whose clock it has its times; not stored
+	Origins     Origins // which clocks the expiry and due times come from; not stored
 	Format      uint32  // message-format of its transfer
 	Expires     int64   // the expiry time in Unix milliseconds; 0 = never
 	Arrived     int64   // the arrival time in Unix milliseconds

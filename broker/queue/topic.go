@@ -19,7 +19,7 @@ type Subscription struct {
 	Shared  bool   `json:",omitempty"` // it may have several consumers
 	NoLocal bool   `json:",omitempty"` // it gets no messages that Client has published
 
-	Retained bool `json:",omitzero" since:"6"` // it has no consumers, and holds its topic's retained values
+	Retained bool `json:",omitzero" since:"6"` // the subscription holds its topic's retained values, and has no consumers
 
 	Declared bool   `json:",omitzero" since:"4"` // an operator has created it, and clients use it as a queue
 	Wildcard bool   `json:",omitzero" since:"4"` // it gets the messages of all topics that match Topic

@@ -8,8 +8,8 @@ const MinStep = time.Second
 // Steps finds the steps of a wall clock, by comparing it with the monotonic clock. The zero value is
 // ready for use. It is not safe for concurrent use.
 type Steps struct {
-	// Suspended returns for how long the machine has been suspended so far. The monotonic clock stands
-	// still meanwhile, which looks like a step. nil means that the system is asked.
+	// Suspended returns for how long the machine has been suspended so far. The monotonic clock does not
+	// count that time, so a suspension looks like a step. If Suspended is nil, the operating system is asked.
 	Suspended func() time.Duration
 
 	origin    int64 // the wall clock less the monotonic clock; 0 before the first reading

@@ -19,7 +19,8 @@ type record struct {
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970 by the cluster's time. Members that read their files before
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
-	// Stepped is the [Store.Stepped] that ReadAt goes with. Later steps of the time move ReadAt. Release 0.5.0 ignores and drops it.
+	// Stepped is the value of [Store.Stepped] when ReadAt was set, so that later clock steps can be added to ReadAt.
+	// Release 0.5.0 ignores and drops it.
 	Stepped int64 `json:"stepped,omitempty"`
 
 	// Shared is the newest shared text that was applied. A record of release 0.4.0 lacks it.

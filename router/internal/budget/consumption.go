@@ -20,7 +20,7 @@ const (
 type Consumption struct {
 	IsReceiving         bool // the client has got a message within the last few seconds
 	HasQueuedDeliveries bool // messages wait for the client's consumers
-	HasLargeBacklog     bool // those messages have more than [Budget.Share] bytes
+	HasLargeBacklog     bool // more than [Budget.Share] bytes of messages wait for the client's consumers
 }
 
 // AllowsPause reports whether the client may be paused for a shortage.

@@ -17,7 +17,7 @@ type standing byte
 const (
 	waiting standing = 'w' // the connection is not served yet
 	holding standing = 'h' // the connection has the id
-	proven  standing = 'p' // it has the id, and has shown that it lives since another claim appeared
+	proven  standing = 'p' // the connection has the id, and its peer has been heard since another claim appeared
 )
 
 // A Title is how far policy entitles an edge router to an id (EDGE 5.2a). Its value is the letter in an announcement.
@@ -26,7 +26,7 @@ type Title byte
 // The titles.
 const (
 	Unnamed  Title = 'i' // only the role, or a bare wildcard among the sources, allows the id
-	Allowed  Title = 'o' // a prefix or pattern among the sources allows it
+	Allowed  Title = 'o' // a prefix or pattern among the sources allows the id
 	Assigned Title = 'a' // policy names the id, or does not restrict the edge router
 )
 
@@ -42,7 +42,7 @@ type claim struct {
 	id       string
 	title    Title
 	standing standing
-	age      time.Duration // if proven: how long it had held the id when the other claim appeared
+	age      time.Duration // how long a proven claim had held the id when a rival claim appeared; otherwise 0
 }
 
 // precedes reports whether c comes before another claim: only the other's router has been refused, or

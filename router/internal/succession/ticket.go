@@ -48,7 +48,7 @@ func (t Ticket) isValid() bool {
 // A Book has the secrets of a router's latest ended connections. The zero value has none.
 type Book struct {
 	ended   []Secret
-	refused Secret // of the latest connection that was refused as a duplicate, unless a later one was admitted
+	refused Secret // the secret of the latest connection that was refused as a duplicate; "" once a later connection is admitted
 }
 
 // Begin returns the secret of a new connection, and the properties of the attach that states its
