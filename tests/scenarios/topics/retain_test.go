@@ -398,3 +398,24 @@ func TestMessageWithoutAKeyExpiresAsInAnySubscription(t *testing.T) {
 		r.Connect(t).Receiver("expired").ExpectOnly("notice")
 	})
 }
+
+// Without its values, nothing keeps an idle topic that a template has created.
+func TestUpdateThatEndsATemplatesTopicSucceeds(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), retaining("topicTemplate", "prices"))
+		Start(r)
+		quote(r, "prices.eu", "a1")
+		time.Sleep(time.Minute)
+		reply, err := r.Agent(t).Update("topic", "prices.eu", Attributes{"retain": false, "ifEmpty": false})
+		if err != nil {
+			t.Fatal(err)
+		}
+		retain, _ := reply.Get("retain")
+		count, _ := reply.Get("retainedCount")
+		if retain != false || !Matches(count, 0) || !strings.Contains(fmt.Sprint(reply), "has been deleted") {
+			t.Errorf("the reply is %v", reply)
+		}
+		r.AwaitAbsence("topic", "prices.eu")
+	})
+}
