@@ -1,6 +1,7 @@
 package management
 
 import (
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
@@ -50,6 +51,11 @@ func messageOp(op string, do func(*Agent, messageRequest) (any, error)) coreOp {
 		case noTopic != nil || !t.Definition.Topic.Retain || !isForValues:
 			return nil, err
 		case t.retained == 0:
+			if primary := a.core.OtherPrimary(t.broker, address.Plain(t.Definition.Name)); primary != "" {
+				id, name := primary.Names()
+				return nil, badRequest("The retained values of the topic '%s' are at its primary broker: send the request to router %s, for the identity '%s/%s'",
+					t.Definition.Name, id, name, t.Definition.Name)
+			}
 			return reply, nil
 		}
 		return run(b, queuelink.RetainedName(t.Definition.Name), args)

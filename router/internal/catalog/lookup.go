@@ -232,10 +232,19 @@ func (c *Catalog) IsGuardedBeyond(peer Conn, name string) bool {
 // local broker called broker receives them itself or does not have the topic.
 func (c *Catalog) PrimaryWithout(broker, subscription string) (primary queuelink.Host) {
 	topic, _, _ := queuelink.SplitDeclared(subscription)
+	if primary = c.OtherPrimary(broker, topic); primary == "" || c.IsListedAt(subscription, primary) {
+		return ""
+	}
+	return primary
+}
+
+// OtherPrimary returns the broker that receives the messages published to a topic. It returns "" if
+// the local broker called broker receives them itself, or does not have the topic.
+func (c *Catalog) OtherPrimary(broker, topic string) (primary queuelink.Host) {
 	q, own := c.LookupTopic(topic), queuelink.NewHost(c.home.ID, broker)
 	isOwn := func(h directory.Holder) bool { return h.IsAt(own) }
 	for _, h := range q.Used(true) {
-		if !isOwn(*h) && slices.ContainsFunc(q.Holders, isOwn) && !c.IsListedAt(subscription, h.Host) {
+		if !isOwn(*h) && slices.ContainsFunc(q.Holders, isOwn) {
 			primary = h.Host
 		}
 	}

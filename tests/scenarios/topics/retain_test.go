@@ -419,3 +419,21 @@ func TestUpdateThatEndsATemplatesTopicSucceeds(t *testing.T) {
 		r.AwaitAbsence("topic", "prices.eu")
 	})
 }
+
+func TestOnlyThePrimaryBrowsesAndPurgesTheValues(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		a := Interior(t, "A", StoreSection(t), retaining("topic", "prices"))
+		b := Interior(t, "B", StoreSection(t), retaining("topic", "prices")).Join(a)
+		startInTurn("prices", a, b)
+		a.Agent(t).Must("BROWSE", "queue", "prices", nil)
+		quote(b, "prices", "a1")
+		a.Agent(t).Await("topic", "prices", Attributes{"retainedCount": 1})
+		for _, operation := range []string{"BROWSE", "PURGE"} {
+			_, err := b.Agent(t).Call(operation, "queue", "prices", nil)
+			t.ExpectError(err, "send the request to router A")
+			a.Agent(t).Must(operation, "queue", "prices", nil)
+		}
+		a.Agent(t).Await("topic", "prices", Attributes{"retainedCount": 0})
+	})
+}
