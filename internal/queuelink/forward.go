@@ -29,19 +29,6 @@ func ParseForward(properties amqp.Raw) (origin uint64, ok bool) {
 	return origin, ok
 }
 
-const propertySourceTime amqp.Symbol = "qd.source-time"
-
-// WithSourceTime adds the time of a source's broker, in Unix milliseconds, to the attach of its link (QUEUE 14.7).
-func WithSourceTime(properties amqp.Raw, now int64) amqp.Raw {
-	return withProperty(properties, propertySourceTime, now)
-}
-
-// ParseSourceTime reads the property of [WithSourceTime].
-func ParseSourceTime(properties amqp.Raw) (now int64, ok bool) {
-	now, ok = property(properties, propertySourceTime).(int64)
-	return now, ok
-}
-
 // ErrForwards returns the refusal of a consumer whose queue forwards at each of its shards.
 func ErrForwards(queue string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
@@ -68,6 +55,25 @@ func ParseForwardTag(tag []byte) (position uint16, m Stamped) {
 		return 0, Stamped{}
 	}
 	return binary.BigEndian.Uint16(tag), ParseStamped(tag[2:])
+}
+
+// AppendLinkAge appends to the result of [AppendForwardTag] for m how many milliseconds ago the source
+// received the attach response of its link (QUEUE 14.7).
+func AppendLinkAge(tag []byte, m Stamped, age uint32) []byte {
+	omitted := stampSize - len(m.Stamp.Append(make([]byte, 0, stampSize)))
+	return binary.BigEndian.AppendUint32(append(tag, make([]byte, omitted)...), age)
+}
+
+// ParseLinkAge reads the age of [AppendLinkAge] from a delivery tag. ok is false if the tag has none.
+func ParseLinkAge(tag []byte) (age uint32, ok bool) {
+	if len(tag) < 3 {
+		return 0, false
+	}
+	_, n := binary.Uvarint(tag[2:])
+	if at := 2 + n + stampSize; n > 0 && len(tag) >= at+4 {
+		return binary.BigEndian.Uint32(tag[at:]), true
+	}
+	return 0, false
 }
 
 // RefusesForNow reports whether the rejection of a forwarded message is due to the state of its

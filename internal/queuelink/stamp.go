@@ -29,6 +29,9 @@ func NewNonce() uint32 {
 // nonceSize is the size of an encoded stamp without an arrival time.
 const nonceSize = 4
 
+// stampSize is the size of an encoded stamp with an arrival time.
+const stampSize = 2 * nonceSize
+
 // Append appends the encoding of the stamp, without its trailing unknown fields.
 func (s Stamp) Append(b []byte) []byte {
 	if s != (Stamp{}) {
@@ -44,7 +47,7 @@ func parseStamp(b []byte) (s Stamp) {
 	if len(b) >= nonceSize {
 		s.Nonce = binary.BigEndian.Uint32(b)
 	}
-	if len(b) >= 2*nonceSize {
+	if len(b) >= stampSize {
 		s.Arrived = binary.BigEndian.Uint32(b[nonceSize:])
 	}
 	return s

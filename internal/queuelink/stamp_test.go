@@ -49,3 +49,17 @@ func FuzzForwardTag(f *testing.F) {
 		}
 	})
 }
+
+func TestLinkAgeLeavesTheRestOfTheTag(t *testing.T) {
+	for _, m := range []Stamped{{Number: 1}, {300, Stamp{Nonce: 7}}, {1 << 63, Stamp{7, 100}}} {
+		tag := AppendForwardTag(nil, 9, m)
+		if age, ok := ParseLinkAge(tag); ok {
+			t.Errorf("the tag of %v has the age %d, want none", m, age)
+		}
+		tag = AppendLinkAge(tag, m, 70_000)
+		position, got := ParseForwardTag(tag)
+		if age, ok := ParseLinkAge(tag); !ok || age != 70_000 || position != 9 || got != m {
+			t.Errorf("the tag of %v is read as %v at position %d, with the age %d, %v", m, got, position, age, ok)
+		}
+	}
+}

@@ -34,14 +34,14 @@ func (s Subscriber) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes, s.Stolen, s.Instance, s.Listed, s.SponsorListed, s.Now})
 }
 
-// LongestTransit is more than an attach or a message takes to reach its broker.
-const LongestTransit = 30 * time.Second
+// longestTransit is more than an attach takes to reach its broker.
+const longestTransit = 30 * time.Second
 
 // AgeAt returns how long ago the client attached, for a reader whose clock shows now. While the
 // clocks agree, that includes the time for which the attach was on its way. Otherwise it is the age
 // that the client's router has measured.
 func (s Subscriber) AgeAt(now time.Time) time.Duration {
-	if stated := time.Unix(0, s.Now); s.Now != 0 && now.Sub(stated).Abs() > LongestTransit {
+	if stated := time.Unix(0, s.Now); s.Now != 0 && now.Sub(stated).Abs() > longestTransit {
 		return max(0, stated.Sub(time.Unix(0, s.Since)))
 	}
 	return now.Sub(time.Unix(0, s.Since))

@@ -85,15 +85,16 @@ func AsDurable(payload []byte) []byte {
 	return append(h.Append(nil), payload[s.Header.End:]...)
 }
 
-// StateTTL gives a message that has only an absolute-expiry-time a ttl too, if its remaining time at now
-// fits that field. A broker with another clock can then tell when it expires (QUEUE 14.7).
-func StateTTL(m *queue.Message, now int64) {
+// StateTTL prepares a message for a broker with another clock, and reports whether the message has an
+// absolute-expiry-time and a ttl, from which that broker computes its time in transit (QUEUE 14.7). It adds a
+// missing ttl, if the remaining time at now fits that field.
+func StateTTL(m *queue.Message, now int64) (statesBoth bool) {
 	if m.Expires == 0 || m.Lacks&queue.ExpiryFields != 0 || m.Expires-now > math.MaxUint32 {
-		return
+		return false
 	}
 	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true) // Parse has checked it
 	if hasTTL, hasTime := statesExpiry(m.Payload, &s); hasTTL || !hasTime {
-		return
+		return hasTime
 	}
 	var h amqp.Header
 	if s.Header.Present() {
@@ -102,11 +103,17 @@ func StateTTL(m *queue.Message, now int64) {
 	h.TTL = amqp.Some(uint32(max(0, m.Expires-now)))
 	m.Payload = append(h.Append(nil), m.Payload[s.Header.End:]...)
 	m.Size = uint32(len(m.Payload))
+	return true
 }
 
-// FollowTTL makes a forwarded message that has just arrived expire by its ttl, if the clocks are known to differ, or its
-// absolute-expiry-time is so much earlier that they must. A smaller difference may be the time that the message was on its way.
-func FollowTTL(m *queue.Message, clocksDiffer bool) {
+// NoRoundTrip is the round trip of a forwarded message whose source has not measured one.
+const NoRoundTrip = math.MaxUint32
+
+// DeductTransit sets when a forwarded message that has just been parsed expires: after its ttl, less its time in
+// transit (QUEUE 14.7). The wall clocks give that time, as the difference between the message's ttl and its
+// absolute-expiry-time. It cannot exceed roundTrip, which was measured without them, in milliseconds. If it is
+// clearly longer, the clocks differ and nothing is deducted.
+func DeductTransit(m *queue.Message, roundTrip int64) {
 	if m.Expires == 0 {
 		return
 	}
@@ -115,8 +122,10 @@ func FollowTTL(m *queue.Message, clocksDiffer bool) {
 	if !hasTTL {
 		return
 	}
-	if clocksDiffer || m.Arrived+ttl-m.Expires > queuelink.LongestTransit.Milliseconds() {
-		m.Expires = m.Arrived + ttl
+	byClocks := m.Arrived + ttl - m.Expires // Parse has chosen the earlier time, so this is not negative
+	transit := min(byClocks, max(0, roundTrip))
+	if !isNear(transit, byClocks) {
+		transit = 0
 	}
-	m.SetExpiry(m.Expires, true)
+	m.SetExpiry(m.Arrived+ttl-transit, true)
 }

@@ -149,7 +149,7 @@ func TestAbsoluteTimesMoveOnlyWithTheirClock(t *testing.T) {
 				setClocks(wrongBy, r)
 				Start(r)
 				s := r.Connect(t)
-				expiring, delayed, start := s.Sender(Named, "ttl"), s.Sender(Named, "delay"), time.Now()
+				withTTL, delayed, start := s.Sender(Named, "ttl"), s.Sender(Named, "delay"), time.Now()
 				senders := []struct {
 					ahead           time.Duration
 					hasTTL, created bool
@@ -171,7 +171,7 @@ func TestAbsoluteTimesMoveOnlyWithTheirClock(t *testing.T) {
 					delayed.Put(m)
 					m.MessageAnnotations = nil
 					state(duration)
-					expiring.Put(m)
+					withTTL.Put(m)
 				}
 				setClocks(0, r)
 				time.Sleep(5 * time.Second)
@@ -229,25 +229,116 @@ func TestStepsAroundARestartExpireNothing(t *testing.T) {
 	}
 }
 
-// QUEUE 14.7: all clocks are right, and the message expires on its way.
+// expiring returns a message with a ttl and an absolute-expiry-time, as Qpid JMS sends it under a clock that is ahead by so much.
+func expiring(body string, ttl, ahead time.Duration) *amqp.Message {
+	m := living(body, ttl)
+	m.Properties = &amqp.Properties{AbsoluteExpiryTime: amqp.Some(amqp.Timestamp(time.Now().Add(ttl + ahead).UnixMilli()))}
+	return m
+}
+
+// startShop starts a shop that forwards to a hub, and attaches a sender at the shop and a receiver at the hub.
+func startShop(t *Simulation) (hub, shop *Router, out *Sender, in *Receiver) {
+	hub = Interior(t, "hub", StoreSection(t), QueueSection("sales"))
+	shop = Edge(t, "shop", StoreSection(t), ForwardingQueue("outbox", "sales", nil)).Join(hub)
+	Start(hub, shop)
+	out, in = shop.Connect(t).Sender(Named, "outbox"), hub.Connect(t).Receiver("sales")
+	in.Grant(200)
+	time.Sleep(5 * time.Second)
+	return hub, shop, out, in
+}
+
+// QUEUE 14.7: all clocks are right, and the message expires in transit.
 func TestSlowUplinkRevivesNoMessage(t *testing.T) {
 	t.Parallel()
+	for _, isSlowAtAttach := range []bool{false, true} {
+		Simulated(t, fmt.Sprint("slow at the attach ", isSlowAtAttach), func(t *Simulation) {
+			hub, _, out, in := startShop(t)
+			if isSlowAtAttach {
+				t.SlowDown(hub, 4*time.Second)
+			}
+			out.Put(Durable("first"))
+			time.Sleep(15 * time.Second)
+			if !isSlowAtAttach {
+				t.SlowDown(hub, 4*time.Second)
+			}
+			out.Put(expiring("expired", 2*time.Second, 0), Durable("last"))
+			time.Sleep(30 * time.Second)
+			in.Check(in.Unread(), []string{"first", "last"})
+		})
+	}
+}
+
+// QUEUE 14.7: the clocks move apart after the attach. The messages are sent for longer than one link may last.
+func TestClocksThatMoveApartExpireNoForwardedMessage(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		shop, hub time.Duration // the change of each clock
+		repeats   bool          // the clocks change before each message, and not only before the first
+		delay     time.Duration
+	}{
+		"the shop steps back":                {shop: -20 * time.Second},
+		"the shop steps back by hours":       {shop: -2 * time.Hour},
+		"the shop steps back on a slow path": {shop: -20 * time.Second, delay: time.Second},
+		"the shop steps forward":             {shop: 20 * time.Second},
+		"the shop falls behind slowly":       {shop: -200 * time.Millisecond, repeats: true},
+		"the hub steps forward":              {hub: 20 * time.Second},
+		"the hub steps back":                 {hub: -20 * time.Second},
+		"the hub gets ahead slowly":          {hub: 200 * time.Millisecond, repeats: true},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			const count = 100
+			hub, shop, out, in := startShop(t)
+			out.Put(Durable("first"))
+			time.Sleep(3 * time.Second)
+			t.SlowDown(hub, tt.delay)
+			for i := range count {
+				if i == 0 || tt.repeats {
+					shop.Skew.Add(int64(tt.shop))
+					hub.Skew.Add(int64(tt.hub))
+				}
+				out.Put(expiring("sale", 10*time.Second, time.Duration(shop.Skew.Load())))
+				time.Sleep(4 * time.Second)
+			}
+			time.Sleep(time.Minute)
+			if got := len(in.Unread()) - 1; got != count {
+				t.Errorf("%d of %d messages have arrived", got, count)
+			}
+		})
+	}
+}
+
+// QUEUE 14.7
+func TestStepOfTheTargetExpiresNoMessageInTransit(t *testing.T) {
+	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		hub := Interior(t, "hub", StoreSection(t), QueueSection("sales"))
-		shop := Edge(t, "shop", StoreSection(t), ForwardingQueue("outbox", "sales", nil)).Join(hub)
-		Start(hub, shop)
-		out, in := shop.Connect(t).Sender(Named, "outbox"), hub.Connect(t).Receiver("sales")
+		hub, _, out, in := startShop(t)
 		out.Put(Durable("first"))
-		Accept(in.Fetch("first"))
-		in.Grant(5)
+		time.Sleep(3 * time.Second)
 		t.SlowDown(hub, 4*time.Second)
-		m := living("expired", 2*time.Second)
-		m.Properties = &amqp.Properties{AbsoluteExpiryTime: amqp.Some(amqp.Timestamp(time.Now().Add(2 * time.Second).UnixMilli()))}
-		out.Put(m, Durable("last"))
+		out.Put(expiring("sale", 10*time.Second, 0))
+		time.Sleep(time.Second)
+		setClocks(20*time.Second, hub)
 		time.Sleep(20 * time.Second)
-		if got := in.Unread(); len(got) != 1 || got[0].Body() != "last" {
-			t.Errorf("%d messages have arrived, want only the one without a time to live", len(got))
-		}
+		in.Check(in.Unread(), []string{"first", "sale"})
+	})
+}
+
+// QUEUE 14.7: the attach response was slow, so its round trip cannot show a step of a few seconds. That of the next link does.
+func TestOldLinkIsReplacedForANewRoundTrip(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, shop, out, in := startShop(t)
+		speedUp := t.Network.Delay(func(from, to string) bool { return from == hub.ID && to == shop.ID }, 4*time.Second)
+		out.Put(Durable("first"))
+		time.Sleep(time.Minute)
+		speedUp()
+		setClocks(-4*time.Second, shop)
+		time.Sleep(3 * time.Minute)
+		out.Put(Durable("second"))
+		time.Sleep(3 * time.Minute)
+		out.Put(expiring("sale", 3*time.Second, -4*time.Second), Durable("last"))
+		time.Sleep(10 * time.Second)
+		in.Check(in.Unread(), []string{"first", "second", "sale", "last"})
 	})
 }
 
