@@ -17,20 +17,41 @@ func (s *subscription) forwardsValues() bool {
 	return s != nil && s.n.q.Definition.Forward.To != "" && s.n.role == queue.Live && s.topic.node != nil && s.topic.node.q.Definition.Topic.Retain
 }
 
-// expireValue replaces an expired value in a subscription that forwards values by a deletion. The target may have
-// an older value of its key, which would otherwise stay for ever. It reports false if m has no key. m has its payload.
-func (s *subscription) expireValue(k *core, seq queue.Seq, m *queue.Message) (isValue bool) {
-	switch n := s.n; {
+// expireValue ends an expired message of a topic's retained values, or of a subscription that forwards them.
+// It reports false if the caller is to discard the message as any other.
+func (n *node) expireValue(k *core, seq queue.Seq, m *queue.Message) (isHandled bool) {
+	var forwarders []*node
+	if n.holdsRetained() {
+		forwarders = n.subscription.topic.valueForwarders(k)
+	} else if n.subscription.forwardsValues() {
+		forwarders = []*node{n}
+	}
+	switch {
+	case len(forwarders) == 0:
+		return false
+	case n.discards.awaitsPayload(k, n, seq, m, causeExpired):
 	case !payload.ReadRetention(m.Payload, n.q.Definition.LastValueKey).HasValue:
 		return false
 	case n.q.Leaving(seq): // a newer value has replaced it
-	case n.q.HasUnscanned(): // the deletion could replace a newer value that is not yet known to have this key
+	case n.mayHideNewerValue():
 		n.q.Release(seq, nil, false)
+	case n.holdsRetained():
+		n.subscription.topic.deleteAtTargets(k, forwarders, m)
+		n.discardWithoutAddress(k, seq, m, causeExpired)
 	default:
 		n.discardWithoutAddress(k, seq, m, causeExpired)
-		s.placeDeletion(k, k.batchFor(n, true), m)
+		n.subscription.placeDeletion(k, k.batchFor(n, true), m)
 	}
 	return true
+}
+
+// mayHideNewerValue reports whether n has or forwards retained values, of which one may have a successor that
+// has not yet replaced it. No value expires meanwhile, because its deletion would replace that successor.
+func (n *node) mayHideNewerValue() bool {
+	if n.holdsRetained() {
+		return n.q.HasUnscanned() || n.subscription.topic.retained.publishing > 0
+	}
+	return n.q.HasUnscanned() && n.subscription.forwardsValues()
 }
 
 // purgeValues is [Broker.PurgeSelected] for values, the queue of that name with a topic's retained values.
@@ -57,13 +78,20 @@ func (t *topic) valueForwarders(k *core) (found []*node) {
 	return found
 }
 
-// purgeValue removes the retained value m, and deletes its key at the targets of those forwarders
-// whose selectors match it.
+// purgeValue removes the retained value m, and deletes its key at the targets of the forwarders.
 func purgeValue(k *core, values *node, forwarders []*node, seq queue.Seq, m *queue.Message) (bool, error) {
 	t := values.subscription.topic
 	if t.retained.publishing > 0 {
 		return false, errors.New("the topic is in the middle of a large publish: try again")
 	}
+	t.deleteAtTargets(k, forwarders, m)
+	values.removeMessage(k, seq, m.Durable, queue.Purged)
+	return true, nil
+}
+
+// deleteAtTargets gives a deletion of the retained value m to those forwarders whose selectors match m. The
+// caller's removal of the value joins the same batch.
+func (t *topic) deleteAtTargets(k *core, forwarders []*node, m *queue.Message) {
 	var forwarding []*node
 	for _, n := range forwarders {
 		if n.subscription.selectsValue(k, m) {
@@ -71,12 +99,10 @@ func purgeValue(k *core, values *node, forwarders []*node, seq queue.Seq, m *que
 		}
 	}
 	k.work += len(forwarders)
-	b := k.batchForAll(append(forwarding, values), true)
+	b := k.batchForAll(append(forwarding, t.retained.values), true)
 	for _, n := range forwarding {
 		n.subscription.placeDeletion(k, b, new((&publication{topic: t.node, m: *m}).copyFor(k, n)))
 	}
-	values.removeMessage(k, seq, m.Durable, queue.Purged)
-	return true, nil
 }
 
 // placeDeletion enqueues a deletion of the key of value, whatever the subscription's limits are. It

@@ -1,0 +1,77 @@
+package topics
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// This file has the scenarios in which a site must end with the retained values of a centre (QUEUE 7.15).
+
+// startCentreAndShop starts a centre that forwards its prices to a shop. Each topic gets its settings.
+func startCentreAndShop(t *Simulation, atCentre, atShop Attributes) (centre, shop *Router) {
+	centre = Interior(t, "centre", StoreSection(t), retaining("topic", "prices", atCentre), Forwarding("subscription", "prices::shop", "shop.prices"))
+	shop = Edge(t, "shop", StoreSection(t), retaining("topic", "shop.prices", atShop)).Join(centre)
+	Start(centre, shop)
+	return centre, shop
+}
+
+func awaitPrices(shop *Router, count any) {
+	shop.T.Helper()
+	shop.Agent(shop.T).Await("topic", "shop.prices", Attributes{"retainedCount": count})
+}
+
+// The shop's first copy stops at its limit. A value that it already has is then replaced by one that expires.
+func TestValueExpiresWhileTheSiteCatchesUp(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const count = 2000
+		centre := Interior(t, "centre", StoreSection(t), retaining("topic", "prices"))
+		shop := Edge(t, "shop", StoreSection(t), retaining("topic", "shop.prices", Attributes{"maxCount": 1})).Join(centre)
+		Start(centre, shop)
+		all := quotes("a1")
+		for i := range count {
+			m := Durable("other")
+			m.ApplicationProperties = amqp.Map{{Key: "symbol", Value: i}}
+			all = append(all, m)
+		}
+		out := centre.Connect(t).Sender(Named, "prices")
+		out.Put(all...)
+		centre.Agent(t).MustCreate("subscription", "prices::shop", Attributes{"forwardTo": "shop.prices"})
+		awaitPrices(shop, 1)
+		successor := quotes("a2")[0]
+		successor.Header.TTL = amqp.Some[uint32](60_000)
+		out.Put(successor)
+		time.Sleep(2 * time.Minute)
+		shop.Agent(t).Change("topic", "shop.prices", "maxCount", 2*count)
+		time.Sleep(time.Minute)
+		awaitPrices(shop, count)
+		shop.Connect(t).Receiver("shop.prices").Fetch("other")
+	})
+}
+
+func TestSiteLosesAValueAfterTheDefaultTTLOfTheCentre(t *testing.T) {
+	t.Parallel()
+	for _, isDown := range []bool{false, true} {
+		Simulated(t, fmt.Sprint("the centre is down ", isDown), func(t *Simulation) {
+			centre, shop := startCentreAndShop(t, Attributes{"defaultTtl": 60_000}, nil)
+			quote(centre, "prices", "a1", "b1")
+			time.Sleep(40 * time.Second)
+			quote(centre, "prices", "b2")
+			awaitPrices(shop, 2)
+			if isDown {
+				centre.Process.Kill()
+				time.Sleep(25 * time.Second)
+				Start(centre)
+			} else {
+				time.Sleep(25 * time.Second)
+			}
+			awaitPrices(shop, 1)
+			expectValues(shop.Connect(t).Receiver("shop.prices"), "b2*")
+		})
+	}
+}
