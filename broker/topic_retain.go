@@ -84,6 +84,16 @@ func (t *topic) applyRetention(k *core, m *queue.Message, r payload.Retention, m
 	return slices.DeleteFunc(matched, func(s *node) bool { return s.subscription.readsLater(t) })
 }
 
+// admitResentValue exempts a retained value that another topic has forwarded from the duplicate windows, if
+// this topic has no value of its key. The windows still remember a value that was purged here.
+func (t *topic) admitResentValue(m *queue.Message) {
+	if values := t.retained.values; values != nil && m.Duplicate != 0 && values.q.Remembers(m.Duplicate) {
+		if _, hasKey := values.q.Replaces(m); !hasKey {
+			m.Duplicate = 0
+		}
+	}
+}
+
 // holdReaders keeps subscriptions from reading the topic's values until release is called. A
 // subscription that is created meanwhile then gets the publish in progress from the values.
 func (t *topic) holdReaders(k *core) (release func()) {

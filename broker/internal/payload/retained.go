@@ -29,7 +29,7 @@ type Retention struct {
 	Key      string // the topic's lastValueKey, for which the payload was read
 	HasValue bool   // the payload has the property Key
 	Deletes  bool   // see [Deletes]
-	IsMarked bool   // the payload has retainedProperty
+	IsMarked bool   // the payload has retainedProperty, or had it before [AsLive]
 }
 
 // ReadRetention reads the Retention of a payload in one pass. Of a repeated property, the first counts.
@@ -80,14 +80,16 @@ var (
 func AsRetained(payload []byte) []byte { return withMark(payload, retainedEntry) }
 
 // AsLive returns a payload without retainedProperty, which only a subscription's own topic may set. It
-// also returns the result's Retention for key.
+// also returns the result's Retention for key, whose IsMarked says whether the property was removed.
 func AsLive(payload []byte, key string) ([]byte, Retention) {
 	r := ReadRetention(payload, key)
 	if !r.IsMarked {
 		return payload, r
 	}
 	payload = withMark(payload, nil)
-	return payload, ReadRetention(payload, key)
+	r = ReadRetention(payload, key)
+	r.IsMarked = true
+	return payload, r
 }
 
 func withMark(payload, entry []byte) []byte {
@@ -98,11 +100,12 @@ func withMark(payload, entry []byte) []byte {
 }
 
 // AsDeletion returns the payload of a message that deletes a value. It has the value's message annotations
-// and application properties, and no id, time to live or content.
+// and application properties, and no time to live or content. It has no id either, by which a duplicate window would
+// take it for the value.
 func AsDeletion(value []byte) []byte {
 	s, _ := amqp.WalkMessage(value, amqp.DepthApplicationProperties, true)
 	b := slices.Clone(value[s.MessageAnnotations.Start:s.MessageAnnotations.End])
-	b = appendProperties(b, s.ApplicationProperties.Value(value), deleteEntry, retainedProperty, deleteProperty)
+	b = appendProperties(b, s.ApplicationProperties.Value(value), deleteEntry, retainedProperty, deleteProperty, duplicateProperty)
 	return amqp.AppendValue(append(b, 0, 0x53, amqp.CodeValue), nil)
 }
 

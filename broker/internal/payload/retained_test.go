@@ -43,7 +43,8 @@ func TestAsLiveRemovesTheMarkAndReadsTheRest(t *testing.T) {
 		"a deletion":          {amqp.Map{deletion, key}, true, true},
 	} {
 		live, got := AsLive(withProperties(tt.properties), "key")
-		if want := (Retention{Key: "key", HasValue: tt.hasValue, Deletes: tt.deletes}); got != want || applicationProperty(live, retainedProperty) != nil {
+		_, wasMarked := tt.properties.Get(retainedProperty)
+		if want := (Retention{Key: "key", HasValue: tt.hasValue, Deletes: tt.deletes, IsMarked: wasMarked}); got != want || applicationProperty(live, retainedProperty) != nil {
 			t.Errorf("%s: got %+v and the payload %q", name, got, live)
 		}
 	}

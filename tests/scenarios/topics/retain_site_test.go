@@ -75,3 +75,38 @@ func TestSiteLosesAValueAfterTheDefaultTTLOfTheCentre(t *testing.T) {
 		})
 	}
 }
+
+func TestDuplicateWindowKeepsNoChangeFromTheSite(t *testing.T) {
+	t.Parallel()
+	for name, identify := range map[string]func(m *amqp.Message, id string){
+		"message-id": func(m *amqp.Message, id string) { m.Properties = &amqp.Properties{MessageID: id} },
+		"property": func(m *amqp.Message, id string) {
+			m.ApplicationProperties = append(m.ApplicationProperties, amqp.MapEntry{Key: "x-opt-qd-duplicate-id", Value: id})
+		},
+	} {
+		start := func(t *Simulation) (centre, shop *Router) {
+			window := Attributes{"duplicateWindow": 100}
+			centre, shop = startCentreAndShop(t, window, window)
+			messages := quotes("a1", "b1")
+			for i, m := range messages {
+				identify(m, fmt.Sprint(i))
+			}
+			centre.Connect(t).Sender(Named, "prices").Put(messages...)
+			awaitPrices(shop, 2)
+			return centre, shop
+		}
+		Simulated(t, name+", a purge at the centre", func(t *Simulation) {
+			centre, shop := start(t)
+			centre.Agent(t).Must("PURGE", "queue", "prices", Attributes{"selector": "symbol = 'a'"})
+			time.Sleep(time.Second)
+			expectValues(shop.Connect(t).Receiver("shop.prices"), "b1*")
+		})
+		Simulated(t, name+", a new subscription after a purge at the shop", func(t *Simulation) {
+			centre, shop := start(t)
+			shop.Agent(t).Must("PURGE", "queue", "shop.prices", Attributes{"selector": "symbol = 'a'"})
+			centre.Agent(t).MustCreate("subscription", "prices::again", Attributes{"forwardTo": "shop.prices"})
+			time.Sleep(time.Second)
+			expectValues(shop.Connect(t).Receiver("shop.prices"), "b1*", "a1*")
+		})
+	}
+}
