@@ -100,7 +100,7 @@ func (q *Queue) isHeld(s Seq, priority int) bool {
 	if q.heldFrom == 0 {
 		return false
 	}
-	level := int8(q.Definition.level(priority))
+	level := int8(q.level(priority))
 	return level < q.heldLevel || (level == q.heldLevel && s >= q.heldFrom)
 }
 
@@ -108,9 +108,9 @@ func (q *Queue) isHeld(s Seq, priority int) bool {
 // priority.
 func (q *Queue) levelOf(s Seq) int {
 	if b, i := q.index.find(s); b != nil {
-		return q.Definition.level(b.entries[i].priority())
+		return q.level(b.entries[i].priority())
 	}
-	return q.Definition.level(4)
+	return q.level(4)
 }
 
 // Held reports whether messages are withheld from consumers while an earlier message is being

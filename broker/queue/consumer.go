@@ -212,9 +212,12 @@ func (d *Definition) priorityRange() (low, high int) {
 }
 
 // level maps a message's priority to one of the queue's priority levels, by clamping it to the
-// range that the queue distinguishes.
-func (d *Definition) level(priority int) int {
-	low, high := d.priorityRange()
+// range that the queue distinguishes. Deletions that are sent first have a level above that range.
+func (q *Queue) level(priority int) int {
+	if priority == deletionPriority && q.sendsDeletionsFirst() {
+		return priority
+	}
+	low, high := q.Definition.priorityRange()
 	return min(max(priority, low), high)
 }
 
@@ -225,7 +228,7 @@ func (q *Queue) Overtaken() bool {
 	level, highest := -1, -1
 	for priority := range priorities {
 		if s, found := q.index.next(priority, 0); found {
-			highest = q.Definition.level(priority)
+			highest = q.level(priority)
 			if level < 0 || s < oldest {
 				oldest, level = s, highest
 			}

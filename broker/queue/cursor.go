@@ -64,13 +64,12 @@ func (c *Consumer) candidate(at *cursors) (s Seq, priority int, result searchRes
 	if root == nil {
 		return 0, 0, notFound
 	}
-	low, high := c.queue.Definition.priorityRange()
 	for p := priorities - 1; p >= 0; p-- {
-		if result == found && min(max(p, low), high) != min(max(priority, low), high) {
-			break
-		}
 		if root.has[p] == 0 {
 			continue
+		}
+		if result == found && c.queue.level(p) != c.queue.level(priority) {
+			break
 		}
 		switch first, r := c.firstUnseen(at, p); {
 		case r == paused:

@@ -142,6 +142,26 @@ func (q *Queue) deletes(payload []byte) bool {
 	return q.Definition.Subscription.Retained && q.state.Deletes(payload)
 }
 
+// deletionPriority is the priority that a queue reserves for deletions; see sendsDeletionsFirst.
+const deletionPriority = priorities - 1
+
+// sendsDeletionsFirst reports whether q delivers its deletions before its other messages. A new key could
+// otherwise wait at a full target, in front of the deletion that makes space for it. The order within a key
+// cannot change, because q has one message of each.
+func (q *Queue) sendsDeletionsFirst() bool {
+	return q.Definition.Forward.To != "" && q.KeepsLastValues() && q.state.ForwardsValues != nil && q.state.ForwardsValues(q.Definition)
+}
+
+// rankDeletion gives deletionPriority to a new message with the value v if it is a deletion, and to no other.
+// The priority in the payload stays.
+func (q *Queue) rankDeletion(m *Message, v Value) {
+	if v != (Value{}) && q.state.Deletes(m.Payload) {
+		m.Priority = deletionPriority
+	} else {
+		m.Priority = min(m.Priority, deletionPriority-1)
+	}
+}
+
 // replace appends the operations that remove the message which the new message s replaces. If s
 // deletes a retained value, it leaves too. While that value may be among the unscanned messages, Scan
 // removes both.

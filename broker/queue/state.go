@@ -37,6 +37,9 @@ type State struct {
 	// Deletes reports whether a payload deletes the retained value of its key, instead of replacing it.
 	// It must be set if a queue has [Subscription.Retained].
 	Deletes func(payload []byte) bool
+	// ForwardsValues reports whether a queue is a subscription that forwards the retained values of its topic. It
+	// is called only for last-value queues with forwardTo.
+	ForwardsValues func(d *Definition) bool
 
 	sharedValues map[sharedKey]Value // caches the results of Queue.ValueOfNew for the copies of a published message
 

@@ -110,3 +110,40 @@ func TestDuplicateWindowKeepsNoChangeFromTheSite(t *testing.T) {
 		})
 	}
 }
+
+// The centre never has more than three values. The deletion that has made space for d is replaced by a new value of b.
+func TestNewKeyDoesNotBlockADeletionAtAFullSite(t *testing.T) {
+	t.Parallel()
+	purge := func(centre *Router, key string) {
+		centre.Agent(centre.T).Must("PURGE", "queue", "prices", Attributes{"selector": "symbol = '" + key + "'"})
+	}
+	for name, tt := range map[string]struct {
+		remove  func(centre *Router, key string)
+		crashes bool
+	}{
+		"purged":                 {remove: purge},
+		"purged, before a crash": {remove: purge, crashes: true},
+		"deleted by a publisher": {remove: func(centre *Router, key string) { quote(centre, "prices", key+"-") }},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			limit := Attributes{"maxCount": 3}
+			centre, shop := startCentreAndShop(t, limit, limit)
+			quote(centre, "prices", "a1", "b1", "c1")
+			awaitPrices(shop, 3)
+			shop.Process.Terminate(t)
+			tt.remove(centre, "b")
+			urgent := quotes("d1")[0]
+			urgent.Header.Priority = amqp.Some[uint8](9)
+			centre.Connect(t).Sender(Named, "prices").Put(urgent)
+			tt.remove(centre, "a")
+			quote(centre, "prices", "b2")
+			if tt.crashes {
+				KillAndWait(centre)
+				Start(centre)
+			}
+			Start(shop)
+			time.Sleep(time.Minute)
+			expectValues(shop.Connect(t).Receiver("shop.prices"), "c1*", "d1*", "b2*")
+		})
+	}
+}
