@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"fmt"
 
 	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
@@ -52,6 +53,16 @@ func (n *node) mayHideNewerValue() bool {
 		return n.q.HasUnscanned() || n.subscription.topic.retained.publishing > 0
 	}
 	return n.q.HasUnscanned() && n.subscription.forwardsValues()
+}
+
+// errKeepsChanges returns why an operator cannot take messages out of n, if that is a subscription that forwards
+// retained values, or nil. Its target would stay outdated. Copying the values again would not restore the deletions.
+func (n *node) errKeepsChanges() error {
+	if !n.subscription.forwardsValues() {
+		return nil
+	}
+	d := n.q.Definition
+	return fmt.Errorf("%q forwards retained values, and %q would keep outdated ones without its messages: purge the topic to remove values, or delete the subscription", d.Name, d.Forward.To)
 }
 
 // purgeValues is [Broker.PurgeSelected] for values, the queue of that name with a topic's retained values.

@@ -147,3 +147,26 @@ func TestNewKeyDoesNotBlockADeletionAtAFullSite(t *testing.T) {
 		})
 	}
 }
+
+func TestChangesForAnAbsentSiteCannotBeRemoved(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		centre, shop := startCentreAndShop(t, nil, nil)
+		quote(centre, "prices", "a1", "b1")
+		awaitPrices(shop, 2)
+		shop.Process.Terminate(t)
+		quote(centre, "prices", "a2", "b-")
+		manager := centre.Agent(t)
+		manager.MustCreate("queue", "other", nil)
+		for _, request := range []struct {
+			operation string
+			arguments Attributes
+		}{{"PURGE", nil}, {"PURGE", Attributes{"selector": "symbol = 'a'"}}, {"MOVE", Attributes{"to": "other"}}} {
+			_, err := manager.Call(request.operation, "queue", "prices::shop", request.arguments)
+			t.ExpectError(err, "forwards retained values")
+		}
+		Start(shop)
+		time.Sleep(time.Minute)
+		expectValues(shop.Connect(t).Receiver("shop.prices"), "a2*")
+	})
+}
