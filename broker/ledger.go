@@ -32,7 +32,7 @@ const (
 	entryForwarded entryKind = 'f' // at the target, the senderRecord of a forwarding link
 	entryForwarder entryKind = 'o' // at the source, the forwardRecord of a queue with forwardTo
 
-	// entryStamp has the last message of a senderRecord, in the record's page. It is an entry of its own
+	// entryStamp has the highest number and its stamp for a senderRecord, in the record's page. It is an entry of its own
 	// because release 0.5.0 skips an unknown kind, but would misread a longer record.
 	entryStamp entryKind = 't'
 )

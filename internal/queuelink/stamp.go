@@ -8,7 +8,7 @@ import (
 
 // A machine that returns to a snapshot with memory uses the numbers of a link a second time, for
 // other messages. Each delivery tag therefore has a stamp beside the number, and the broker reports
-// the last tag that it has received. If the sender has not sent that tag, the broker's numbers are
+// the tag with the highest number. If the sender has not sent that tag, the broker's numbers are
 // those of other messages (QUEUE 9.10).
 
 // A Stamp tells apart two messages that were sent with the same number. A field of 0 is unknown.
@@ -79,15 +79,15 @@ func ParseStamped(b []byte) Stamped {
 // An Answer is a broker's answer to an [Inquiry].
 type Answer struct {
 	Enqueued Numbers
-	Last     Stamped // the last message that the broker has received on the link; zero if it does not say
+	Last     Stamped // the message with the highest number that the broker has received on the link; zero if it does not say
 }
 
 // IsOfOtherMessages reports whether the broker has received a message that the sender has not sent,
 // so that the numbers in the answer prove nothing. sent returns whether the sender may have sent a
 // number on the link, and what it still knows of that message's stamp.
 //
-// One message is enough to compare. A link keeps its order, so if the last message was sent before
-// the snapshot, all were.
+// One message is enough to compare. The sender numbers its messages as it receives them, so if it had the
+// one with the highest number before the snapshot, it had all. Priorities may send that one before others.
 func (a *Answer) IsOfOtherMessages(sent func(number uint64) (Stamp, bool)) bool {
 	last := a.Last
 	if ranges := a.Enqueued.ranges; last.Number == 0 && len(ranges) > 0 {

@@ -109,3 +109,36 @@ func TestAReusedNumberIsNoDuplicate(t *testing.T) {
 		}
 	}
 }
+
+// QUEUE 9.10: the message with the reused number has overtaken one from before the snapshot, which the target thus got last.
+func TestAReusedNumberOfAHigherPriorityIsNoDuplicate(t *testing.T) {
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		var rewrites atomic.Bool
+		t.Network.Observe(func(segment []byte) {
+			if rewrites.Load() {
+				rewriteAsOld(segment, func(m *queuelink.Stamped) { m.Stamp.Nonce, m.Stamp.Arrived = m.Stamp.Nonce^0x55, m.Stamp.Arrived+1 })
+			}
+		})
+		n := configure(t, "edge", "interior", []string{ForwardingQueue("outbox", "orders", Attributes{"priorities": 10})}, []string{orders}).start()
+		s := n.source.Host().Connect(t)
+		sender, control := s.Sender(Named, "outbox"), s.Controller()
+		sender.Put(Text("before"))
+		await(n.target.Host(), "orders", Attributes{"msgDepth": 1})
+		n.awaitOutbox(0)
+
+		urgent := Durable("new-urgent")
+		urgent.Header.Priority = amqp.Some[uint8](9)
+		x := control.Declare()
+		x.Post(sender, Text("slow"), urgent)
+		unblockOutcomes := t.Network.Block(n.source.Downlink)
+		rewrites.Store(true)
+		x.Commit()
+		await(n.target.Host(), "orders", Attributes{"msgDepth": 3})
+		rewrites.Store(false)
+		heal := n.cut()
+		unblockOutcomes()
+		faults["source crashes"](n, n.source.Host(), n.target.Host())
+		heal()
+		n.expect("before", "old-urgent", "slow", "new-urgent", "slow")
+	})
+}
