@@ -87,7 +87,9 @@ func TestEveryKindOfSubscriptionStartsWithTheRetainedValues(t *testing.T) {
 			in := subscribe(access)
 			time.Sleep(time.Second)
 			expectValues(in, "b1*", "a2*")
-			quote(access, "prices", "c2", "b-")
+			quote(access, "prices", "c2")
+			time.Sleep(time.Second) // a forwarding subscription that has both sends the deletion first
+			quote(access, "prices", "b-")
 			time.Sleep(time.Second)
 			expectValues(in, "c2", "b-")
 			host.Agent(t).Await("topic", "prices", Attributes{"retainedCount": 2, "msgDepth": 0, "retain": true})
