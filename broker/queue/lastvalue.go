@@ -66,6 +66,19 @@ func (q *Queue) ValueOfNew(m *Message) Value {
 	return v
 }
 
+// PlaceCopy appends m to the queue whatever its limits are, like [Queue.Place]. m is a copy of the message s of
+// source, and has the same key property. If both queues hash that property alike, the payload is not read again.
+func (q *Queue) PlaceCopy(b []Op, m *Message, source *Queue, s Seq) []Op {
+	d, from, x := q.Definition, source.Definition, source.values()
+	if x != nil && !q.gone && q.KeepsLastValues() && d.LastValueKey == from.LastValueKey && !d.Subscription.Wildcard && !from.Subscription.Wildcard {
+		if known, ok := x.messages[s]; ok {
+			q.nextSeq++
+			return q.enqueue(b, q.nextSeq-1, m, known.value)
+		}
+	}
+	return q.Place(b, q.Next(), m)
+}
+
 // values returns the queue's last-value index, or nil if it has none.
 func (q *Queue) values() *lastValues {
 	if q.extras == nil {
@@ -127,6 +140,26 @@ func (q *Queue) Replaces(m *Message) (Message, bool) {
 // deletes reports whether q holds retained values, and a payload deletes one.
 func (q *Queue) deletes(payload []byte) bool {
 	return q.Definition.Subscription.Retained && q.state.Deletes(payload)
+}
+
+// deletionPriority is the priority that a queue reserves for deletions; see sendsDeletionsFirst.
+const deletionPriority = priorities - 1
+
+// sendsDeletionsFirst reports whether q delivers its deletions before its other messages. A new key could
+// otherwise wait at a full target, in front of the deletion that makes space for it. The order within a key
+// cannot change, because q has one message of each.
+func (q *Queue) sendsDeletionsFirst() bool {
+	return q.Definition.Forward.To != "" && q.KeepsLastValues() && q.state.ForwardsValues != nil && q.state.ForwardsValues(q.Definition)
+}
+
+// rankDeletion gives deletionPriority to a new message with the value v if it is a deletion, and to no other.
+// The priority in the payload stays.
+func (q *Queue) rankDeletion(m *Message, v Value) {
+	if v != (Value{}) && q.state.Deletes(m.Payload) {
+		m.Priority = deletionPriority
+	} else {
+		m.Priority = min(m.Priority, deletionPriority-1)
+	}
 }
 
 // replace appends the operations that remove the message which the new message s replaces. If s

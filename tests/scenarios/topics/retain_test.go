@@ -87,7 +87,9 @@ func TestEveryKindOfSubscriptionStartsWithTheRetainedValues(t *testing.T) {
 			in := subscribe(access)
 			time.Sleep(time.Second)
 			expectValues(in, "b1*", "a2*")
-			quote(access, "prices", "c2", "b-")
+			quote(access, "prices", "c2")
+			time.Sleep(time.Second) // a forwarding subscription that has both sends the deletion first
+			quote(access, "prices", "b-")
 			time.Sleep(time.Second)
 			expectValues(in, "c2", "b-")
 			host.Agent(t).Await("topic", "prices", Attributes{"retainedCount": 2, "msgDepth": 0, "retain": true})
@@ -396,5 +398,44 @@ func TestMessageWithoutAKeyExpiresAsInAnySubscription(t *testing.T) {
 		quote(r, "prices", "a1")
 		time.Sleep(2 * time.Minute)
 		r.Connect(t).Receiver("expired").ExpectOnly("notice")
+	})
+}
+
+// Without its values, nothing keeps an idle topic that a template has created.
+func TestUpdateThatEndsATemplatesTopicSucceeds(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), retaining("topicTemplate", "prices"))
+		Start(r)
+		quote(r, "prices.eu", "a1")
+		time.Sleep(time.Minute)
+		reply, err := r.Agent(t).Update("topic", "prices.eu", Attributes{"retain": false, "ifEmpty": false})
+		if err != nil {
+			t.Fatal(err)
+		}
+		retain, _ := reply.Get("retain")
+		count, _ := reply.Get("retainedCount")
+		if retain != false || !Matches(count, 0) || !strings.Contains(fmt.Sprint(reply), "has been deleted") {
+			t.Errorf("the reply is %v", reply)
+		}
+		r.AwaitAbsence("topic", "prices.eu")
+	})
+}
+
+func TestOnlyThePrimaryBrowsesAndPurgesTheValues(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		a := Interior(t, "A", StoreSection(t), retaining("topic", "prices"))
+		b := Interior(t, "B", StoreSection(t), retaining("topic", "prices")).Join(a)
+		startInTurn("prices", a, b)
+		a.Agent(t).Must("BROWSE", "queue", "prices", nil)
+		quote(b, "prices", "a1")
+		a.Agent(t).Await("topic", "prices", Attributes{"retainedCount": 1})
+		for _, operation := range []string{"BROWSE", "PURGE"} {
+			_, err := b.Agent(t).Call(operation, "queue", "prices", nil)
+			t.ExpectError(err, "send the request to router A")
+			a.Agent(t).Must(operation, "queue", "prices", nil)
+		}
+		a.Agent(t).Await("topic", "prices", Attributes{"retainedCount": 0})
 	})
 }
