@@ -8,7 +8,7 @@ import (
 // ExcerptName is the file name of every excerpt.
 const ExcerptName = "excerpt.json"
 
-// Excerpt returns the text that an edge router gets in place of a text with a roster (CFG B51). It has the
+// Excerpt returns the text that an edge router gets in place of a text with a roster (CFG B47). It has the
 // router's sections with ${router} left in place, and names no other site, so routers with the same sections
 // get the same bytes. A listed site also gets the hubs section. Its excerpt has no version section, and so
 // stays the same while only other routers' sections change.

@@ -10,7 +10,7 @@ import (
 	"qdrouter/config/roster"
 )
 
-// This file finds the sections of a shared file that contradict its roster (CFG B52).
+// This file finds the sections of a shared file that contradict its roster (CFG B48).
 
 // checkAgainstRoster records a problem for each such section.
 func (l *loader) checkAgainstRoster(t *SharedText) {

@@ -9,7 +9,7 @@ import (
 	"qdrouter/internal/access"
 )
 
-// This file answers the requests of qdmanage apply, qdstat --rollout and a hub's /metrics?router=ID (MG 4.16).
+// This file answers the requests of qdmanage apply, qdstat --rollout and a hub's /metrics?router=ID (MG 4.17).
 
 const (
 	opPlanShared  = "PLAN-SHARED"

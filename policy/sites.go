@@ -9,7 +9,7 @@ import (
 	"qdrouter/router"
 )
 
-// This file gives the sites of a roster their rights (SEC 11.3). They are the users of a vhost that only the
+// This file gives the sites of a roster their rights (SEC 13.3). They are the users of a vhost that only the
 // roster's listener selects, and that applies even if vhost policy is off.
 
 // SetRoster replaces the sites that the router admits. r may be nil.

@@ -6,7 +6,7 @@ import (
 	"qdrouter/security/routerkey"
 )
 
-// This file has the profiles of a fleet's routers, which know each other by their keys (SEC 11).
+// This file has the profiles of a fleet's routers, which know each other by their keys (SEC 13).
 
 // A KeyCheck returns an error unless a peer may connect. It gets the fingerprints of the peer's key and of the router's own.
 type KeyCheck func(peer, own string) error

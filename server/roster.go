@@ -19,7 +19,7 @@ import (
 	"qdrouter/transport"
 )
 
-// This file makes a router admit the hubs and sites that its roster lists (SEC 11).
+// This file makes a router admit the hubs and sites that its roster lists (SEC 13).
 
 // A rosterState has what the handshakes of a hub or site read.
 type rosterState struct {

@@ -17,7 +17,7 @@ import (
 	"qdrouter/server/internal/shared"
 )
 
-// This file lets a site follow the hubs' addresses and keys in its shared text (CFG B54).
+// This file lets a site follow the hubs' addresses and keys in its shared text (CFG B50).
 
 // uplinkState has the hubs that have worked for a site. Server.reloading guards it.
 type uplinkState struct {

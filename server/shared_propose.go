@@ -15,7 +15,7 @@ import (
 	"qdrouter/server/internal/shared"
 )
 
-// This file plans a new shared text against the network, for a source's reload and for qdmanage apply (CFG B53, B55).
+// This file plans a new shared text against the network, for a source's reload and for qdmanage apply (CFG B49, B51).
 
 // knownNetwork returns the routers that this one knows without a roster. The caller holds s.reloading.
 func (s *Server) knownNetwork() plan.Network {

@@ -1,4 +1,4 @@
-// Package routerkey makes and reads the Ed25519 keys with which the routers of a fleet log in (SEC 11).
+// Package routerkey makes and reads the Ed25519 keys with which the routers of a fleet log in (SEC 13).
 // A key is known by its fingerprint. TLS needs a certificate, but that only carries the public key: no
 // router checks its signature, names or dates.
 package routerkey

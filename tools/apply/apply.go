@@ -1,5 +1,5 @@
 // Package apply implements qdmanage apply, which plans a new shared file at a hub, asks the operator, publishes the
-// file, and waits until the fleet has it (CFG B55).
+// file, and waits until the fleet has it (CFG B51).
 package apply
 
 import (

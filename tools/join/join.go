@@ -1,4 +1,4 @@
-// Package join implements qdrouterd --join and --new-key, which make a router's key and a site's own file (CFG B57).
+// Package join implements qdrouterd --join and --new-key, which make a router's key and a site's own file (CFG B53).
 package join
 
 import (

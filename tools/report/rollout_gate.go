@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// This file waits until the network has a text of the shared file (CFG B56).
+// This file waits until the network has a text of the shared file (CFG B52).
 
 // A Gate says which routers must have which text.
 type Gate struct {

@@ -8,7 +8,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has the rights that a site of a roster has beside those of any edge router (SEC 11.3).
+// This file has the rights that a site of a roster has beside those of any edge router (SEC 13.3).
 
 // SiteSponsor returns the sponsor of a site's brokers. It omits the group, so that a site keeps its brokers
 // when it changes groups.

@@ -1,4 +1,4 @@
-// Package plan compares two texts of the shared file, and says what each router gains and loses (CFG B53).
+// Package plan compares two texts of the shared file, and says what each router gains and loses (CFG B49).
 // It refuses the edits that are almost certainly mistakes.
 package plan
 

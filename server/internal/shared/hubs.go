@@ -20,7 +20,7 @@ func (h Hubs) Equal(o Hubs) bool {
 }
 
 // ProvenHubs are the addresses and keys that a site keeps using beside those of its shared text, until a listed one
-// has worked (CFG B54). A wrong hubs section therefore cannot cut a site off from its correction.
+// has worked (CFG B50). A wrong hubs section therefore cannot cut a site off from its correction.
 type ProvenHubs struct {
 	Hubs
 	// Joined has the values in the site's own file when it was given them.

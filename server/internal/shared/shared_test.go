@@ -214,7 +214,7 @@ func TestCopyOfVersionOneStaysReadable(t *testing.T) {
 	if text, err := DecodeCopy([]byte(stored)); err != nil || text.Name != sampleText(t).Name {
 		t.Errorf("the text is %v: %v", text, err)
 	}
-	if _, err := DecodeCopy([]byte("# qdrouter shared configuration, format 2 anything")); !errors.Is(err, format.ErrNewer) {
+	if _, err := DecodeCopy([]byte("# qdrouter shared configuration, format 3 anything")); !errors.Is(err, format.ErrNewer) {
 		t.Errorf("a later format gives %v", err)
 	}
 	for end := range len(stored) {

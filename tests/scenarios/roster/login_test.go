@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
@@ -54,12 +53,19 @@ func TestSiteGetsNothingBeyondItsEntry(t *testing.T) {
 		sites := f.StartWith("shop1", "other-shop")
 		s := sites[0].Connect(t)
 		for _, address := range []string{"payroll", "prices", "other-shop.sales", "other-shop.prices"} {
-			s.Sender(Named, address).ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "")
+			s.Sender(Named, address).ExpectNoCredit()
 		}
+		f.Hubs[0].Publish("payroll", "secret")
+		f.Hubs[0].Publish("sales", "of others")
+		sites[1].Publish("other-shop.prices", "theirs")
 		for _, address := range []string{"payroll", "sales", "prices::other-shop", "other-shop.prices"} {
-			s.ExpectRefused(address, "disallowed")
+			s.RequestReceiver(address).AcceptAll()
 		}
-		for _, address := range []string{"_topo/0/hub1/$management", "_topo/0/hub2/$management", "_edge/other-shop/$management"} {
+		time.Sleep(time.Minute)
+		f.Hubs[0].ExpectQueued("payroll", "secret")
+		f.Hubs[0].ExpectQueued("sales", "of others")
+		sites[1].ExpectQueued("other-shop.prices", "theirs")
+		for _, address := range []string{"payroll", "other-shop.sales", "_topo/0/hub1/$management", "_topo/0/hub2/$management", "_edge/other-shop/$management"} {
 			if got := s.Sender(Anonymous, address).Send(Text("request")).Outcome(); !strings.Contains(got.String(), "rejected") {
 				t.Errorf("a message to %s has the outcome %v", address, got)
 			}

@@ -1,4 +1,4 @@
-// Package roster tests the fleets whose shared file lists their hubs and sites (CFG 2.9, SEC 11).
+// Package roster tests the fleets whose shared file lists their hubs and sites (CFG 2.9, SEC 13).
 package roster
 
 import (

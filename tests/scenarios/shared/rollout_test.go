@@ -377,3 +377,20 @@ func TestTextTakesOverAnAutoLinkWithoutAName(t *testing.T) {
 		}
 	})
 }
+
+func TestSourceSaysWhatFollowersLose(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		hub, shop := startShop(t, sales, shopsSales)
+		hub.WriteShared(2, sales, strings.Replace(shopsSales, "shop*", "Shop*", 1))
+		_, err := hub.Process.(*SimProcess).DryRun()
+		t.ExpectError(err, "'Shop*' selects no known router")
+		t.ExpectError(hub.Process.Reload(), "'Shop*' selects no known router")
+		expectQueue(shop, "shop1.sales", nil)
+		shop.Process.Kill()
+		time.Sleep(time.Hour) // an offline site counts too
+		hub.WriteShared(2, sales)
+		if r, err := hub.Process.(*SimProcess).DryRun(); err != nil || fmt.Sprint(r.Elsewhere) != "[REMOVES  queue ${router}.sales at shop1]" {
+			t.Errorf("the dry run says %q, with the error %v", r.Elsewhere, err)
+		}
+	})
+}
