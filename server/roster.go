@@ -10,7 +10,6 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/config/roster"
-	"qdrouter/internal/directory"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/security"
@@ -157,7 +156,7 @@ func (s *Server) forgetRetired() {
 	}
 	for _, b := range s.router.KnownBrokers() {
 		site, _ := b.Host.Names()
-		if b.Online || !isRetired[site] || b.ID != (directory.Source{Host: b.Host, Sponsor: router.SiteSponsor(site)}).ID() {
+		if b.Online || !isRetired[site] || !b.MayBeOf(router.SiteSponsor(site)) {
 			continue
 		}
 		if s.router.ForgetBroker(b.ID) == nil {

@@ -188,6 +188,12 @@ type Broker struct {
 	Version      uint64
 }
 
+// MayBeOf reports whether b describes a list of this sponsor, or one that this router has derived from a restricted edge
+// router's records, which do not name a sponsor.
+func (b Broker) MayBeOf(sponsor string) bool {
+	return b.ID == Source{b.Host, sponsor}.ID() || b.ID == observedEdgeID(b.Host)
+}
+
 // FindBroker describes the broker of a list without counting its names. A forgotten list is not
 // known, nor is an empty, offline list derived from records.
 func (d *Directory) FindBroker(id ID) (b Broker, known bool) {

@@ -52,6 +52,11 @@ func TestSiteGetsNothingBeyondItsEntry(t *testing.T) {
 		f.Sections = append(f.Sections, "queue { name: payroll; routers: hub1 }", "queue { name: ${router}.secret-project; routers: other-shop }")
 		sites := f.StartWith("shop1", "other-shop")
 		s := sites[0].Connect(t)
+		for _, address := range []string{"payroll", "other-shop.sales", "_topo/0/hub1/$management", "_topo/0/hub2/$management", "_edge/other-shop/$management"} {
+			if got := s.Sender(Anonymous, address).Send(Text("request")).Outcome(); !strings.Contains(got.String(), "rejected") {
+				t.Errorf("a message to %s has the outcome %v", address, got)
+			}
+		}
 		for _, address := range []string{"payroll", "prices", "other-shop.sales", "other-shop.prices"} {
 			s.Sender(Named, address).ExpectNoCredit()
 		}
@@ -65,11 +70,7 @@ func TestSiteGetsNothingBeyondItsEntry(t *testing.T) {
 		f.Hubs[0].ExpectQueued("payroll", "secret")
 		f.Hubs[0].ExpectQueued("sales", "of others")
 		sites[1].ExpectQueued("other-shop.prices", "theirs")
-		for _, address := range []string{"payroll", "other-shop.sales", "_topo/0/hub1/$management", "_topo/0/hub2/$management", "_edge/other-shop/$management"} {
-			if got := s.Sender(Anonymous, address).Send(Text("request")).Outcome(); !strings.Contains(got.String(), "rejected") {
-				t.Errorf("a message to %s has the outcome %v", address, got)
-			}
-		}
+		s.Conn.Close()
 		expectTrade(f.Hubs[0], sites[0])
 		sites[0].Process.Terminate(t)
 		_ = filepath.WalkDir(sites[0].Process.(*SimProcess).Data, func(path string, _ os.DirEntry, _ error) error {
