@@ -124,7 +124,7 @@ func (r *reader) exec(script string) string {
 }
 
 // listenerPort matches the port of a listener in a configuration that a script writes.
-var listenerPort = regexp.MustCompile(`(?m)^listener \{[^}]*^ +port: (\d+)$`)
+var listenerPort = regexp.MustCompile(`(?m)^listener \{[^}]*(?:^|;) +port: (\d+)(?:$| \})`)
 
 // awaitRouters waits for what a person would take for granted after a script: that a killed router has exited, and
 // that a started or reloaded router listens.
