@@ -342,6 +342,34 @@ func TestOldLinkIsReplacedForANewRoundTrip(t *testing.T) {
 	})
 }
 
+// QUEUE 14.7: two shops wait at a full queue, whose consumer is so slow that each link is old when it gets credit.
+func TestOldLinkKeepsItsTurnAtAFullTarget(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const turns = 8
+		hub := Interior(t, "hub", StoreSection(t), Section("queue", Attributes{"name": "sales", "maxCount": 1}))
+		one := Edge(t, "one", StoreSection(t), ForwardingQueue("one.outbox", "sales", nil)).Join(hub)
+		two := Edge(t, "two", StoreSection(t), ForwardingQueue("two.outbox", "sales", nil)).Join(hub)
+		Start(hub, one, two)
+		lasting, limited := one.Connect(t).Sender(Named, "one.outbox"), two.Connect(t).Sender(Named, "two.outbox")
+		for range turns {
+			lasting.Put(Durable("lasting"))
+		}
+		time.Sleep(5 * time.Second)
+		limited.Put(expiring("limited", day, 0))
+		in := hub.Connect(t).Receiver("sales")
+		for range turns {
+			time.Sleep(6 * time.Minute)
+			for _, d := range in.Drain(1) {
+				if Accept(d); d.Body() == "limited" {
+					return
+				}
+			}
+		}
+		t.Errorf("the message with an expiry time was not among the first %d", turns)
+	})
+}
+
 // QUEUE 14.7: the sender shares its site's wrong clock.
 func TestForwardedMessageKeepsItsTimeToLive(t *testing.T) {
 	t.Parallel()
