@@ -238,6 +238,9 @@ func (c *valueChunk) copy(k *core, t *topic, seq queue.Seq, m queue.Message) {
 	}
 	m = (&publication{topic: t.node, m: m}).copyFor(k, s.n)
 	if m.Expires != 0 && m.Expires <= k.now {
+		if s.forwardsValues() { // the target may have an earlier value of the key
+			s.placeDeletion(k, c.batch(k), &m)
+		}
 		return
 	}
 	m.Arrived = k.now // the value has not waited for a consumer

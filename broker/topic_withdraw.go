@@ -3,6 +3,8 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 
 	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
@@ -10,7 +12,8 @@ import (
 
 // The target of a forwarding subscription keeps its own copy of a topic's retained values. If a value
 // ends without a successor that reaches the target, the subscription therefore gets a deletion of its
-// key (QUEUE 7.15).
+// key (QUEUE 7.15). A value that has reached the target with its time to live expires there without a deletion,
+// which would remove a later value from another source.
 
 // forwardsValues reports whether s is a subscription that forwards the values of a topic with retain. s
 // may be nil.
@@ -23,7 +26,7 @@ func (s *subscription) forwardsValues() bool {
 func (n *node) expireValue(k *core, seq queue.Seq, m *queue.Message) (isHandled bool) {
 	var forwarders []*node
 	if n.holdsRetained() {
-		forwarders = n.subscription.topic.valueForwarders(k)
+		forwarders = slices.DeleteFunc(n.subscription.topic.valueForwarders(k), func(f *node) bool { return f.hasCopiedExpiry(n, m) })
 	} else if n.subscription.forwardsValues() {
 		forwarders = []*node{n}
 	}
@@ -44,6 +47,13 @@ func (n *node) expireValue(k *core, seq queue.Seq, m *queue.Message) (isHandled 
 		n.subscription.placeDeletion(k, k.batchFor(n, true), m)
 	}
 	return true
+}
+
+// hasCopiedExpiry reports whether the forwarder n has had a copy of the retained value m that ends in time: either
+// in n, or by its ttl at the target. values holds m.
+func (n *node) hasCopiedExpiry(values *node, m *queue.Message) bool {
+	own, topic := n.q.Definition, values.q.Definition
+	return own.CatchUp == nil && m.Expires-m.Arrived <= math.MaxUint32 && own.DefaultTTL == topic.DefaultTTL && own.MaxTTL == topic.MaxTTL
 }
 
 // mayHideNewerValue reports whether n has or forwards retained values, of which one may have a successor that

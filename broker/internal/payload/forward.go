@@ -96,6 +96,23 @@ func StateTTL(m *queue.Message, now int64) (statesBoth bool) {
 	if hasTTL, hasTime := statesExpiry(m.Payload, &s); hasTTL || !hasTime {
 		return hasTime
 	}
+	addTTL(m, &s, now)
+	return true
+}
+
+// StateQueueTTL gives a ttl to a message that expires only because of its queue's settings, if the remaining time at
+// now fits that field.
+func StateQueueTTL(m *queue.Message, now int64) {
+	if m.Expires == 0 || m.Expires-now > math.MaxUint32 {
+		return
+	}
+	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true) // Parse has checked it
+	if hasTTL, hasTime := statesExpiry(m.Payload, &s); !hasTTL && !hasTime {
+		addTTL(m, &s, now)
+	}
+}
+
+func addTTL(m *queue.Message, s *amqp.Sections, now int64) {
 	var h amqp.Header
 	if s.Header.Present() {
 		_, _ = h.Decode(m.Payload[s.Header.Start:s.Header.End])
@@ -103,7 +120,6 @@ func StateTTL(m *queue.Message, now int64) (statesBoth bool) {
 	h.TTL = amqp.Some(uint32(max(0, m.Expires-now)))
 	m.Payload = append(h.Append(nil), m.Payload[s.Header.End:]...)
 	m.Size = uint32(len(m.Payload))
-	return true
 }
 
 // NoRoundTrip is the round trip of a forwarded message whose source has not measured one.

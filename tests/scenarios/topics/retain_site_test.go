@@ -54,6 +54,31 @@ func TestValueExpiresWhileTheSiteCatchesUp(t *testing.T) {
 	})
 }
 
+// Two shops report to one topic. The end of one's value leaves the later value of the other.
+func TestExpiryLeavesTheValueOfAnotherSource(t *testing.T) {
+	t.Parallel()
+	for _, by := range []string{"ttl", "defaultTtl"} {
+		Simulated(t, by, func(t *Simulation) {
+			m, settings := quotes("a1")[0], Attributes{}
+			if by == "ttl" {
+				m.Header.TTL = amqp.Some[uint32](60_000)
+			} else {
+				settings[by] = 60_000
+			}
+			centre := Interior(t, "centre", StoreSection(t), retaining("topic", "all"))
+			one := Edge(t, "one", StoreSection(t), retaining("topic", "one.seen", settings), Forwarding("subscription", "one.seen::up", "all")).Join(centre)
+			two := Edge(t, "two", StoreSection(t), retaining("topic", "two.seen"), Forwarding("subscription", "two.seen::up", "all")).Join(centre)
+			Start(centre, one, two)
+			time.Sleep(10 * time.Second)
+			one.Connect(t).Sender(Named, "one.seen").Put(m)
+			time.Sleep(30 * time.Second)
+			quote(two, "two.seen", "a2")
+			time.Sleep(time.Minute)
+			expectValues(centre.Connect(t).Receiver("all"), "a2*")
+		})
+	}
+}
+
 func TestSiteLosesAValueAfterTheDefaultTTLOfTheCentre(t *testing.T) {
 	t.Parallel()
 	for _, isDown := range []bool{false, true} {
