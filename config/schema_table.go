@@ -40,7 +40,7 @@ var baseTypes = []EntityType{
 		HeldBy:      HeldByConfig,
 		Singleton:   true,
 		Operations:  []string{"GET-SCHEMA", "GET-JSON-SCHEMA", "GET-LOG", "PROFILE"},
-		Unannounced: []string{"GET-CONFIGURATION", "GET-ROSTER", "GET-METRICS", "PLAN-SHARED", "APPLY-SHARED"},
+		Unannounced: []string{"GET-CONFIGURATION", "GET-ROSTER", "GET-HUB-STATUS", "GET-METRICS", "PLAN-SHARED", "APPLY-SHARED"},
 		Description: "the router's management agent",
 	},
 	{

@@ -55,6 +55,7 @@ func nodeOperations() map[string]func(*Agent, *Request) (any, error) {
 		"GET-LOG":          getLog,
 		opGetConfiguration: getConfiguration,
 		opGetRoster:        getRoster,
+		opGetHub:           getHubStatus,
 		access.GetMetrics:  getMetrics,
 	}
 }

@@ -15,6 +15,7 @@ const (
 	opPlanShared  = "PLAN-SHARED"
 	opApplyShared = "APPLY-SHARED"
 	opGetRoster   = "GET-ROSTER"
+	opGetHub      = "GET-HUB-STATUS"
 )
 
 // A sharedServer is the part of a [Server] that has the network's shared file.
@@ -27,6 +28,8 @@ type sharedServer interface {
 	SetRoster(e *config.Entity)
 	// Sites returns the roster whose sites the router admits, or nil.
 	Sites() *roster.Roster
+	// HubStatus returns the key that the router presents as a hub, or "", and the edge routers whose uplinks have outdated rights.
+	HubStatus() (key string, outdated []string)
 	// PackedMetrics returns the router's metrics, in the form in which a hub passes them on.
 	PackedMetrics() ([]byte, error)
 	// ProposeShared plans or applies a text. It reloads the agent, so the caller holds none of the agent's locks.
@@ -53,19 +56,27 @@ type SharedProposal struct {
 // A SharedPlan says what a proposal changes.
 type SharedPlan struct {
 	Base              string // identifies the text that the proposal replaces
+	BaseSerial        int64  // of that text, or 0
 	IsNew             bool   // false if the hub has the text already
 	Serial            int64
 	Digest            string
 	Changes, Warnings []string
 	Affected          []string // the sites that get another login, other rights or other sections
 	LoggedOut         []string // the sites whose present login ends
+	Hubs, HubKeys     []string // of the new text
 	Retired           []RetiredSite
 }
 
-// A RetiredSite is a site that leaves the roster, with the type and name of each entity that is deleted with it.
+// A RetiredSite is a site that leaves the roster, with the entities that are deleted with it.
 type RetiredSite struct {
 	Site    string
-	Deletes [][2]string
+	Deletes []Deletion
+}
+
+// A Deletion is a queue, topic or subscription, with the routers that lose it.
+type Deletion struct {
+	Type, Name string
+	Routers    []string
 }
 
 func setRoster(a *Agent, e *entity) error    { a.server.SetRoster(e.config); return nil }
@@ -79,6 +90,11 @@ func getRoster(a *Agent, _ *Request) (any, error) {
 		sites[i] = site.Name
 	}
 	return amqp.Map{{Key: "hubs", Value: stringList(r.HubIDs())}, {Key: "sites", Value: sites}}, nil
+}
+
+func getHubStatus(a *Agent, _ *Request) (any, error) {
+	key, outdated := a.server.HubStatus()
+	return amqp.Map{{Key: "key", Value: key}, {Key: "outdated", Value: stringList(outdated)}}, nil
 }
 
 // getMetrics answers only the routers of the network, because a listener's settings decide which clients get metrics.
@@ -148,11 +164,12 @@ func (p *SharedPlan) body() amqp.Map {
 	for _, r := range p.Retired {
 		deletes := amqp.List{}
 		for _, d := range r.Deletes {
-			deletes = append(deletes, amqp.Map{{Key: "type", Value: d[0]}, {Key: "name", Value: d[1]}})
+			deletes = append(deletes, amqp.Map{{Key: "type", Value: d.Type}, {Key: "name", Value: d.Name}, {Key: "routers", Value: stringList(d.Routers)}})
 		}
 		retired = append(retired, amqp.Map{{Key: "site", Value: r.Site}, {Key: "deletes", Value: deletes}})
 	}
 	return amqp.Map{{Key: "base", Value: p.Base}, {Key: "isNew", Value: p.IsNew}, {Key: "serial", Value: p.Serial}, {Key: "digest", Value: p.Digest},
+		{Key: "baseSerial", Value: p.BaseSerial}, {Key: "hubs", Value: stringList(p.Hubs)}, {Key: "hubKeys", Value: stringList(p.HubKeys)},
 		{Key: "changes", Value: stringList(p.Changes)}, {Key: "warnings", Value: stringList(p.Warnings)},
 		{Key: "affected", Value: stringList(p.Affected)}, {Key: "loggedOut", Value: stringList(p.LoggedOut)}, {Key: "retired", Value: retired}}
 }

@@ -15,6 +15,10 @@ import (
 // claimEdgeID returns an error if the edge router of c may not receive the messages of at, the
 // address of an edge router. Otherwise it closes the connections that must yield that id.
 func (co *core) claimEdgeID(c *Conn, at *addressEntry) *amqp.Error {
+	id := at.key.Text()
+	if refusal := c.checkRosterID(id); refusal != nil {
+		return refusal
+	}
 	var conns []*Conn
 	var holders []gate.Principal
 	for _, chunk := range at.fwd.Load().outs.chunks {
@@ -22,7 +26,6 @@ func (co *core) claimEdgeID(c *Conn, at *addressEntry) *amqp.Error {
 			conns, holders = append(conns, out.conn), append(holders, out.conn.principal())
 		}
 	}
-	id := at.key.Text()
 	co.catalog.HandOver(catalogConn{c})
 	var forgetRival string
 	if rival := co.catalog.Rival(catalogConn{c}, id); rival != "" {
@@ -33,6 +36,11 @@ func (co *core) claimEdgeID(c *Conn, at *addressEntry) *amqp.Error {
 		co.dismissEdge(conns[i], gate.ErrIDTaken(id))
 	}
 	return refusal
+}
+
+// checkRosterID returns an error if the roster keeps the peer from receiving the messages for an edge router's id.
+func (c *Conn) checkRosterID(id string) *amqp.Error {
+	return c.principal().CheckRosterID(id, c.r.opts.IsSite != nil && c.r.opts.IsSite(id))
 }
 
 // dismissEdge closes the connection of an edge router whose id is taken. The edge router then

@@ -2,6 +2,7 @@ package router
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -64,11 +65,31 @@ func (co *core) reviewAdmissions() {
 	}
 }
 
+// OutdatedEdges returns the ids of the edge routers that are still connected with rights that they have lost or exchanged.
+func (r *Router) OutdatedEdges() (ids []string) {
+	r.callCore(func(co *core) {
+		co.connMu.Lock()
+		conns := slices.Collect(maps.Values(co.conns))
+		co.connMu.Unlock()
+		for _, c := range conns {
+			if c.opts.Role == RoleEdge && c.opts.Incoming && c.reviewRights() != "" {
+				ids = append(ids, c.ContainerID())
+			}
+		}
+	})
+	return ids
+}
+
 // reviewRights applies wider rights, and returns why the peer must reconnect, or "".
 func (c *Conn) reviewRights() (outdated string) {
 	review := c.remote.Load().review
 	if review == nil {
 		return ""
+	}
+	if c.opts.Role == RoleEdge && c.opts.Incoming {
+		if refusal := c.checkRosterID(c.ContainerID()); refusal != nil {
+			return refusal.Description
+		}
 	}
 	outdated, wider := review()
 	if wider != nil {

@@ -30,6 +30,14 @@ type rosterState struct {
 // Sites returns the roster whose sites the router admits, or nil if it is not a hub of one.
 func (s *Server) Sites() *roster.Roster { return s.roster.sites.Load() }
 
+// HubStatus returns the key that the router presents as a hub, and the edge routers whose uplinks have outdated rights.
+func (s agentServer) HubStatus() (key string, outdated []string) {
+	if p := s.profiles.get(config.SitesProfile); p != nil && s.roster.isHub.Load() {
+		key = p.OwnKey()
+	}
+	return key, s.router.OutdatedEdges()
+}
+
 // SetRoster gives the router the key of a roster section. e is nil if the section is removed.
 func (s agentServer) SetRoster(e *config.Entity) {
 	s.profiles.setKeys(e, s.checkHubKey, func(key, _ string) error {

@@ -203,6 +203,7 @@ func (s *Server) applyConfig() error {
 		MessageMemory:       messageMemory(s.cfg),
 		Log:                 routerLog{s.logs},
 		Admit:               s.admitPeer,
+		IsSite:              func(id string) bool { return s.shared.inForce.Load().Roster().Site(id) != nil },
 		Problems:            s.problems,
 		Outages:             s.outages,
 		DirectoryChanged:    s.state.directoryChanged,

@@ -100,6 +100,9 @@ func (s *Server) configureShared(cfg *config.Config) {
 	x.serve(cfg.Router().Str("id"), served)
 	x.follow(cfg)
 	x.mu.Unlock()
+	if cfg.Shared.Roster() != nil { // another edge router may be connected under the name of a new site
+		s.router.ReviewAdmissions()
+	}
 	if !cfg.Follows() || cfg.Shared != nil {
 		x.hold.release()
 	}
@@ -163,10 +166,13 @@ func (s *Server) updateSources() shared.Role {
 	return x.follower.Role
 }
 
-// noteClaim makes a hub ask the sender of a request, if that is a hub with a newer text. The caller holds x.mu.
+// noteClaim makes a hub ask the sender of a request, if that is a hub with a newer text or without any. The caller holds x.mu.
 func (x *sharedExchange) noteClaim(q *shared.Request) {
 	id := shared.RouterOf(q.ReplyTo)
-	if x.follower == nil || x.follower.Role != shared.Hub || q.Serial <= x.follower.Held().Serial || q.ReplyTo != access.InteriorConfiguration(id) {
+	if x.follower == nil || x.follower.Role != shared.Hub || q.ReplyTo != access.InteriorConfiguration(id) {
+		return
+	}
+	if x.follower.AskSoon(id, q.Serial); q.Serial <= x.follower.Held().Serial {
 		return
 	}
 	if x.claimants == nil {
@@ -175,7 +181,24 @@ func (x *sharedExchange) noteClaim(q *shared.Request) {
 	if len(x.claimants) < maxClaimants {
 		x.claimants[id] = q.Serial
 	}
-	x.follower.AskSoon(id, q.Serial)
+}
+
+// callForText makes a hub that knows no other hub send a request to every interior router. The hubs that list it then
+// ask it in turn, and so become its sources. It takes no text from another router, which might serve another file.
+func (s *Server) callForText() {
+	x, id := &s.shared, s.cfg.Router().Str("id")
+	x.mu.Lock()
+	isAlone := x.follower != nil && x.follower.Role == shared.Hub && x.follower.Held().Serial == 0 && len(x.sources)+len(x.claimants) == 0
+	request := shared.Request{ID: x.requestID, ReplyTo: access.InteriorConfiguration(id)}
+	x.mu.Unlock()
+	if !isAlone {
+		return
+	}
+	for _, node := range s.router.Nodes() {
+		if to := access.InteriorConfiguration(node.ID); node.ID != id {
+			s.router.Send(to, request.Encode(to))
+		}
+	}
 }
 
 // withFollower calls f if the router follows, and has the goroutine send what is then due.
@@ -262,6 +285,7 @@ func (s *Server) exchangeShared() {
 			return
 		case <-x.wake:
 		case <-tick:
+			s.callForText()
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (s *Server) planForFollowers(cfg *config.Config) (changes, warnings []strin
 func (s agentServer) ProposeShared(q management.SharedProposal) (management.SharedPlan, error) {
 	defer s.lockReload()()
 	old := s.current.Shared
-	result := management.SharedPlan{Base: fmt.Sprint(shared.VersionOf(old))}
+	result := management.SharedPlan{Base: fmt.Sprint(shared.VersionOf(old)), BaseSerial: shared.VersionOf(old).Serial}
 	if err := s.checkTakesProposals(); err != nil {
 		return result, err
 	}
@@ -96,11 +96,11 @@ func (s agentServer) ProposeShared(q management.SharedProposal) (management.Shar
 	next = next.Renumbered(serial, p.Retirements(old, next))
 	result.IsNew, result.Serial, result.Digest = true, serial, next.Digest
 	result.Changes, result.Warnings, result.Affected = p.Changes, slices.Concat(warnings, p.Warnings), p.Affected
-	result.LoggedOut = p.LoggedOut
+	result.LoggedOut, result.Hubs, result.HubKeys = p.LoggedOut, next.Roster().HubIDs(), next.Roster().HubKeys()
 	for _, r := range p.Retired {
 		retired := management.RetiredSite{Site: r.Site}
 		for _, d := range r.Deletes {
-			retired.Deletes = append(retired.Deletes, [2]string{d.Kind, d.Name})
+			retired.Deletes = append(retired.Deletes, management.Deletion{Type: d.Kind, Name: d.Name, Routers: p.DeletedAt[d.Name]})
 		}
 		result.Retired = append(result.Retired, retired)
 	}

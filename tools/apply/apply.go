@@ -53,7 +53,11 @@ func Run(ctx context.Context, open report.Open, address string, o Options, out i
 		}
 		return o.await(ctx, open, address, gate, out)
 	}
-	printPlan(ctx, agent, plan, out)
+	absent, err := o.checkHubs(ctx, open, address, plan, out)
+	if err != nil {
+		return err
+	}
+	printPlan(plan, newCounter(ctx, agent, absent), out)
 	if o.DryRun {
 		fmt.Fprintln(out, "Nothing has changed.")
 		return nil
@@ -112,19 +116,48 @@ func (o *Options) propose(ctx context.Context, agent *client.Agent, operation st
 		return nil, err
 	}
 	plan, _ := reply.(client.Map)
-	faults := plan.Texts("errors")
+	return plan, refuse(plan.Texts("errors"), out)
+}
+
+// checkHubs refuses a plan that is wrong for another hub, which the planning hub cannot see. It returns the hubs of the
+// new text that do not answer. Those do not stop a change, so that one hub suffices to shut out a stolen site.
+func (o *Options) checkHubs(ctx context.Context, open report.Open, address string, plan client.Map, out io.Writer) (absent []string, err error) {
+	hubs, err := report.SurveyHubs(ctx, open, address, o.Report)
+	if err != nil {
+		return nil, err
+	}
+	var faults []string
+	for _, id := range plan.Texts("hubs") {
+		switch hub, answers := hubs[id]; {
+		case !answers:
+			absent = append(absent, id)
+		case hub.Serial > plan.Number("baseSerial"):
+			faults = append(faults, fmt.Sprintf("the hub %s has serial %d, which this hub lacks so far: try again, or apply the file at %[1]s", id, hub.Serial))
+		case hub.Key != "" && !slices.Contains(plan.Texts("hubKeys"), hub.Key):
+			faults = append(faults, fmt.Sprintf("%s: its hubs section lacks the key that %s presents, which is %s: replace that hub's key file first, or remove it from the addresses",
+				filepath.Base(o.Path), id, hub.Key))
+		}
+	}
+	if len(faults) == 0 && len(absent) > 0 && plan.Number("baseSerial") == 0 {
+		fmt.Fprintf(out, "warning: this hub has no shared file, and cannot reach %s. This file replaces any that they have, with removals that the plan cannot show\n", strings.Join(absent, ", "))
+	}
+	return absent, refuse(faults, out)
+}
+
+// refuse prints the faults of a file and returns [ErrFailed], unless there are none.
+func refuse(faults []string, out io.Writer) error {
 	if len(faults) == 0 {
-		return plan, nil
+		return nil
 	}
 	for _, text := range faults {
 		fmt.Fprintf(out, "error: %s\n", text)
 	}
 	fmt.Fprintln(out, "Nothing has changed.")
-	return nil, ErrFailed
+	return ErrFailed
 }
 
 // printPlan prints the changes, the retirements with the messages that they would delete now, and the warnings.
-func printPlan(ctx context.Context, agent *client.Agent, plan client.Map, out io.Writer) {
+func printPlan(plan client.Map, messages *counter, out io.Writer) {
 	changes, retired := plan.Texts("changes"), plan.Maps("retired")
 	for _, line := range changes {
 		fmt.Fprintln(out, line)
@@ -132,7 +165,7 @@ func printPlan(ctx context.Context, agent *client.Agent, plan client.Map, out io
 	for _, site := range retired {
 		var deletes []string
 		for _, d := range site.Maps("deletes") {
-			deletes = append(deletes, d.Text("name")+" with "+countMessages(ctx, agent, d.Text("type"), d.Text("name")))
+			deletes = append(deletes, d.Text("name")+" with "+messages.describe(d.Text("type"), d.Text("name"), d.Texts("routers")))
 		}
 		if fmt.Fprintf(out, "RETIRES  %s", site.Text("site")); len(deletes) > 0 {
 			fmt.Fprintf(out, ", and DELETES %s", strings.Join(deletes, ", "))
@@ -145,17 +178,4 @@ func printPlan(ctx context.Context, agent *client.Agent, plan client.Map, out io
 	for _, text := range plan.Texts("warnings") {
 		fmt.Fprintf(out, "warning: %s\n", text)
 	}
-}
-
-// countMessages says how many messages a queue or subscription has.
-func countMessages(ctx context.Context, agent *client.Agent, entityType, name string) string {
-	reply, err := agent.Read(ctx, client.Selector{Type: entityType, Name: name})
-	attributes, _ := reply.(client.Map)
-	if _, isKnown := attributes.Get("msgDepth"); err != nil || !isKnown {
-		return "all its messages"
-	}
-	if n := attributes.Number("msgDepth"); n != 1 {
-		return fmt.Sprintf("%d messages", n)
-	}
-	return "1 message"
 }

@@ -61,6 +61,17 @@ func ServesQueues(ctx context.Context, agent *client.Agent) bool {
 	return slices.ContainsFunc(brokers, func(b client.Map) bool { return isSet(b, "local") && isSet(b, "online") })
 }
 
+// BrokerRouters returns the routers that have a broker, and whether each one's brokers are all online. It is empty after an error.
+func BrokerRouters(ctx context.Context, agent *client.Agent) map[string]bool {
+	brokers, _ := networkBrokers(ctx, agent)
+	isOnline := map[string]bool{}
+	for _, b := range brokers {
+		others, isListed := isOnline[b.Text("router")]
+		isOnline[b.Text("router")] = isSet(b, "online") && (others || !isListed)
+	}
+	return isOnline
+}
+
 // QueryRemote queries the other routers that have a broker. A positive limit caps the rows, of which the caller has some already.
 func QueryRemote(ctx context.Context, agent *client.Agent, entityType string, attributes []string, limit, rows int) (r Remote, err error) {
 	brokers, err := networkBrokers(ctx, agent)

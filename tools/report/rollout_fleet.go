@@ -1,6 +1,7 @@
 package report
 
 import (
+	"context"
 	"slices"
 
 	"qdrouter/management/client"
@@ -37,4 +38,38 @@ func (f fleet) unreachable() (all []unreachableRouter) {
 		all = append(all, unreachableRouter{id: id, reason: "it has stopped or is disconnected", offline: true})
 	}
 	return all
+}
+
+// A HubStatus is what an interior router says about its part as a hub.
+type HubStatus struct {
+	Serial   int64
+	Key      string   // the fingerprint of the key that it presents; "" = none
+	Outdated []string // the edge routers whose uplinks still have former rights
+}
+
+// readHubStatus asks a router whose entry shows a text. A router of an earlier release lacks the operation.
+func (p *routerView) readHubStatus(e rolloutEntry) (_ HubStatus, ok bool) {
+	if p.edge || e.state >= rolloutUnconfigured {
+		return HubStatus{}, false
+	}
+	reply, err := p.agent.Get(p.ctx, "GET-HUB-STATUS", "")
+	status, _ := reply.(client.Map)
+	return HubStatus{e.serial, status.Text("key"), status.Texts("outdated")}, err == nil
+}
+
+// SurveyHubs returns the status of each interior router that uses a shared file and answers, by id.
+func SurveyHubs(ctx context.Context, open Open, agent string, opts Options) (map[string]HubStatus, error) {
+	opts.Progress = nil
+	s, err := newInteriorSurvey(ctx, open, agent, opts)
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	all := map[string]HubStatus{}
+	for i, e := range askEach(opts, s.routers, (*routerView).readRollout) {
+		if status, ok := s.routers[i].readHubStatus(e); ok {
+			all[e.router] = status
+		}
+	}
+	return all, ctx.Err()
 }

@@ -117,7 +117,8 @@ func (g *gateRun) ask(ctx context.Context) error {
 	found := askEach(g.opts, interior, (*routerView).readRollout)
 	g.roster = readFleet(interior, found, g.roster)
 	missing := slices.Concat(offlineRouters(interior, found), g.roster.unreachable())
-	s.addEdgesOf(ctx, g.open, slices.DeleteFunc(s.edgeIDs(), func(id string) bool { return g.settled[id] || !g.concerns(id) }))
+	outdated := g.findOutdated(interior, found)
+	s.addEdgesOf(ctx, g.open, slices.DeleteFunc(s.edgeIDs(), func(id string) bool { return g.settled[id] || outdated[id] || !g.concerns(id) }))
 	found = append(found, askEach(g.opts, s.routers[len(interior):], (*routerView).readRollout)...)
 
 	maps.DeleteFunc(g.entries, func(id string, _ rolloutEntry) bool { return !g.settled[id] })
@@ -125,12 +126,33 @@ func (g *gateRun) ask(ctx context.Context) error {
 		g.entries[e.router] = e
 		g.settled[e.router] = i >= len(interior) && g.judge(e) != gateWaits && g.judge(e) != gateOffline
 	}
+	for id := range outdated {
+		g.entries[id] = rolloutEntry{router: id, state: rolloutUnknown, fault: "its uplink still has its former rights"}
+	}
 	for _, r := range slices.Concat(s.unreachable, missing) {
 		if _, isListed := g.entries[r.id]; !isListed && g.concerns(r.id) {
 			g.entries[r.id] = r.rolloutEntry()
 		}
 	}
 	return ctx.Err()
+}
+
+// findOutdated returns the sites whose uplinks a hub is about to close, because their rights have changed. Such a site
+// passes only after it has reconnected. entries has the answers of the routers.
+func (g *gateRun) findOutdated(routers []*routerView, entries []rolloutEntry) map[string]bool {
+	outdated := map[string]bool{}
+	for i, p := range routers {
+		if !slices.Contains(g.roster.hubs, entries[i].router) {
+			continue
+		}
+		status, _ := p.readHubStatus(entries[i])
+		for _, id := range status.Outdated {
+			if g.roster.isSite[id] && g.concerns(id) {
+				outdated[id], g.expected[id], g.settled[id] = true, true, false
+			}
+		}
+	}
+	return outdated
 }
 
 // judge decides on one router's answer.

@@ -82,13 +82,11 @@ func (who Principal) impliesID() bool {
 
 // CheckID returns an error if an edge router that has logged in may not use the id in its open (EDGE 5.2a).
 func (who Principal) CheckID() *amqp.Error {
-	isSite := who.Rights != nil && who.Rights.isOfSite()
-	if who.Role != Edge || !who.HasLoggedIn || (!isSite && !who.HasImpliedID(who.Container)) || who.impliesID() {
+	if who.Role != Edge || !who.HasLoggedIn {
 		return nil
 	}
-	if isSite {
-		return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
-			"this login is that of the site %s, but the router's id is %.200s: each site makes its own key with qdrouterd --join", who.User, who.Container)}
+	if refusal := who.CheckRosterID(who.Container, false); refusal != nil || !who.HasImpliedID(who.Container) || who.impliesID() {
+		return refusal
 	}
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
 		"the user %s may not use the router id %s: give the edge router its user name as its id, or add the id to the sources of its group", who.User, who.Container)}

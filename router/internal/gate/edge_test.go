@@ -66,6 +66,35 @@ func TestLinksThatTheRoleImplies(t *testing.T) {
 	}
 }
 
+// SEC 13.2
+func TestCheckRosterID(t *testing.T) {
+	site := edgeWith("shop1", "shop1.*", "warehouse", "*")
+	site.HasLoggedIn, site.Rights.IsHub = true, func(string) bool { return false }
+	namesake := edgeWith("shop2", "depot.*")
+	namesake.HasLoggedIn = true
+	for _, tt := range []struct {
+		name              string
+		who               Principal
+		id                string
+		isListed, allowed bool
+	}{
+		{"a site's own name", site, "shop1", true, true},
+		{"another site, by a wildcard", site, "shop2", true, false},
+		{"another site, by an address of the same name", site, "warehouse", true, false},
+		{"one of a site's own addresses", site, "shop1.x", false, false},
+		{"an implied id", edgeWith("depot", "depot.*"), "E", false, true},
+		{"an implied id of a site", edgeWith("depot", "depot.*"), "shop2", true, false},
+		{"a pattern for a site's id", edgeWith("depot", "shop*"), "shop2", true, false},
+		{"a site's id among the sources", edgeWith("depot", "shop2"), "shop2", true, true},
+		{"a login under a site's name", namesake, "shop2", true, true},
+		{"an unrestricted router", Principal{Role: Edge}, "shop2", true, true},
+	} {
+		if refusal := tt.who.CheckRosterID(tt.id, tt.isListed); (refusal == nil) != tt.allowed {
+			t.Errorf("%s: refusal %v, want allowed %t", tt.name, refusal, tt.allowed)
+		}
+	}
+}
+
 // EDGE 5.2a
 func TestClaimID(t *testing.T) {
 	restricted := func(user string, sources *address.List) Principal {

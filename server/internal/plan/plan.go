@@ -32,6 +32,8 @@ type Plan struct {
 	LoggedOut []string
 	// Retired has the sites that leave the roster.
 	Retired []Retired
+	// DeletedAt has the routers of each name that a retirement deletes.
+	DeletedAt map[string][]string
 }
 
 // A Retired is a site that leaves the roster, with the queues, topics and subscriptions that forEach had made for it.
@@ -63,7 +65,7 @@ type planner struct {
 
 // Between returns the plan for replacing old, which may be nil, by next. The error joins a *config.Problem for each mistake.
 func Between(old, next *config.SharedText, network Network) (*Plan, error) {
-	p := &planner{old: old, next: next, network: network, at: map[change][]string{}, forSites: map[change][]string{},
+	p := &planner{Plan: Plan{DeletedAt: map[string][]string{}}, old: old, next: next, network: network, at: map[change][]string{}, forSites: map[change][]string{},
 		deleted: map[string]bool{}, left: map[string]bool{}, errs: map[config.Problem]bool{}}
 	was, is := old.Roster(), next.Roster()
 	p.findRetired()
@@ -227,6 +229,7 @@ func (p *planner) compareSections(id string) (changes bool) {
 	}
 	for _, s := range before {
 		if p.deleted[s.Subject] {
+			p.DeletedAt[s.Subject] = append(p.DeletedAt[s.Subject], id)
 			continue
 		}
 		note("REMOVES", s, "")

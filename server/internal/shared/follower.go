@@ -126,10 +126,10 @@ func (f *Follower) ForgetOffers() {
 	}
 }
 
-// AskSoon makes the follower ask a source at once, if that says that it has a higher serial than it has offered.
+// AskSoon makes the follower ask a source at once, if that says that it has a higher serial than it has offered, or no text.
 func (f *Follower) AskSoon(source string, serial int64) {
 	for _, s := range f.sources {
-		if s.id == source && serial > s.offered.Serial {
+		if s.id == source && (serial > s.offered.Serial || (serial == 0 && f.held.Serial > 0)) {
 			s.askAt, s.pause = time.Time{}, 0
 		}
 	}

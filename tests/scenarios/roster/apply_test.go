@@ -353,17 +353,64 @@ func TestHubsLoseTheirDisks(t *testing.T) {
 }
 
 func TestReplacedHubGetsTheTextFromAnother(t *testing.T) {
+	for i, name := range []string{"the hub that listens", "the hub that connects"} {
+		Simulated(t, name, func(t *Simulation) {
+			f := NewFleet(t, 2)
+			shop, replaced, other := f.StartWith("shop1")[0], f.Hubs[i], f.Hubs[1-i]
+			time.Sleep(time.Minute) // the hubs have heard each other, and next ask in a minute
+			replaced.LoseDisk()
+			Start(replaced)
+			time.Sleep(15 * time.Second)
+			if got, want := serialOf(replaced), serialOf(other); got != want {
+				t.Fatalf("the new hub has serial %d, want %d", got, want)
+			}
+			replaced.AwaitUplinks("shop1", 1)
+			expectTrade(replaced, shop)
+		})
+	}
+}
+
+// A plan against no text shows no removals, so it says what it cannot know.
+func TestPlanOfAHubThatHasLostItsText(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 2)
+		f.StartWith("shop1")
+		f.Hubs[0].Process.Kill()
+		f.Hubs[1].LoseDisk()
+		Start(f.Hubs[1])
+		f.MustApply(f.Hubs[1], dryRun, "warning: this hub has no shared file, and cannot reach hub1")
+	})
+}
+
+func TestPlanCountsTheMessagesAtEveryHub(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 2)
+		f.Sections = append(f.Sections, "queue { name: orders-${site}; forwardTo: ${site}.prices; forEach: shops; routers: hubs }")
+		KillAndWait(f.StartWith("shop1")[0].Router)
+		f.Hubs[0].Publish("orders-shop1", "1", "2", "3")
+		f.Hubs[1].Publish("orders-shop1", "4", "5")
+		f.Hubs[0].Publish("prices", "tea")
+		delete(f.Entries, "shop1")
+		for _, hub := range f.Hubs {
+			f.MustApply(hub, dryRun, "prices::shop1 with 1 message,", "orders-shop1 with 5 messages")
+		}
+	})
+}
+
+// A right is revoked only once the site has reconnected.
+func TestGateWaitsForTheNewUplink(t *testing.T) {
 	simulate(t, func(t *Simulation) {
 		f := NewFleet(t, 2)
 		shop := f.StartWith("shop1")[0]
-		f.Hubs[1].LoseDisk()
-		Start(f.Hubs[1])
-		time.Sleep(10 * time.Second)
-		if got, want := serialOf(f.Hubs[1]), serialOf(f.Hubs[0]); got != want {
-			t.Errorf("the new hub has serial %d, want %d", got, want)
+		for i, rights := range [][2]string{{"sales, stock", "sales"}, {"sends: sales", "sends: sales, stock"}} {
+			f.Replace(rights[0], rights[1])
+			f.MustApply(f.Hubs[0], plainly, "1 of 1 affected site.\n")
+			if n := countLogged(f.Hubs[0], "reconnects with its present rights"); n != i+1 {
+				t.Fatalf("after %d changes, the hub has closed %d uplinks", i+1, n)
+			}
+			f.Hubs[0].AwaitUplinks("shop1", 1)
 		}
-		f.Hubs[1].AwaitUplinks("shop1", 1)
-		expectTrade(f.Hubs[1], shop)
+		expectTrade(f.Hubs[0], shop)
 	})
 }
 

@@ -241,3 +241,56 @@ func TestUnlistedEdgeRouterWorksBesideSites(t *testing.T) {
 		hub.ExpectQueued("sales", "a load")
 	})
 }
+
+// An edge router without a login may take any other id, but a site's name gives it the site's excerpt and metrics.
+func TestListedIDNeedsALogin(t *testing.T) {
+	for _, when := range []string{"before", "after"} {
+		Simulated(t, "it connects "+when+" the site is listed", func(t *Simulation) {
+			f := NewFleet(t, 1)
+			hub := f.Hubs[0]
+			hub.Sections = append(hub.Sections, Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("$default", AnyAddress+`, "managementScope": "network"`),
+				RouterVhost("depots", `"sources": "depot.*", "targets": "depot.*"`))
+			impostor := Edge(t, "shop2")
+			impostor.ConnectTo(hub.Listen(Attributes{"role": "edge", "policyVhost": "depots"}))
+			f.StartWith("shop1")
+			if when == "before" {
+				Start(impostor)
+				hub.AwaitUplinks("shop2", 1)
+			}
+			shop2 := f.Join("shop2")
+			if when == "before" {
+				f.ExpectFailedApply(hub, briefly, "shop2: it has stopped or is disconnected")
+			} else {
+				f.MustApply(hub, plainly, "admits   shop2")
+				Start(impostor)
+			}
+			impostor.AwaitLog("the id shop2 belongs to a site of the roster")
+			KillAndWait(impostor)
+			Start(shop2.Router)
+			f.MustApply(hub, withAll, "2 of 2 sites")
+		})
+	}
+}
+
+func TestKeyThatAnotherHubPresentsCannotBeRemoved(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 2)
+		ownFile := filepath.Join(t.TempDir(), "hub2.key")
+		oldKey, _ := os.ReadFile(f.KeyFile)
+		if err := os.WriteFile(ownFile, oldKey, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for i, s := range f.Hubs[1].Sections {
+			f.Hubs[1].Sections[i] = strings.Replace(s, f.KeyFile, ownFile, 1)
+		}
+		f.StartWith("shop1")
+		newFile, newFingerprint := t.NewKey()
+		f.Keys = append(f.Keys, newFingerprint)
+		f.MustApply(f.Hubs[0], plainly)
+		if err := os.Rename(newFile, ownFile); err != nil {
+			t.Fatal(err)
+		}
+		f.Keys = f.Keys[1:]
+		f.ExpectFailedApply(f.Hubs[1], plainly, "lacks the key that hub1 presents", "Nothing has changed")
+	})
+}
