@@ -108,7 +108,7 @@ func isOwnSeries(site, family string, m *dto.Metric) bool {
 		case "job", "instance", "namespace", "pod", "router", "cluster", "site_group":
 			return true
 		case "queue", "topic":
-			return !strings.HasPrefix(l.GetValue(), site+".")
+			return l.GetValue() != "" && !strings.HasPrefix(l.GetValue(), site+".")
 		}
 		return strings.HasPrefix(l.GetName(), "__")
 	})
