@@ -1,12 +1,10 @@
 package web
 
 import (
-	"bufio"
 	"bytes"
 	"compress/gzip"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -17,6 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/protobuf/encoding/protodelim"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	"qdrouter/internal/access"
 )
@@ -38,12 +38,6 @@ type Member struct {
 	ID, Group string
 	IsSite    bool
 }
-
-// The limits on the metrics of one site, which a hub does not trust.
-const (
-	maxSiteMetricsBytes = 4 << 20 // after decompression
-	maxSiteSeries       = 20_000
-)
 
 // maxHubMetricsBytes limits the metrics of another hub, after decompression.
 const maxHubMetricsBytes = 256 << 20
@@ -76,34 +70,61 @@ func unpackMetrics(packed []byte, from Member) (families []*dto.MetricFamily, er
 	if err != nil {
 		return nil, err
 	}
-	limited := &io.LimitedReader{R: unpacked, N: limit}
-	for r, series := bufio.NewReader(limited), 0; ; {
-		family := &dto.MetricFamily{}
-		err := protodelim.UnmarshalOptions{MaxSize: limit}.UnmarshalFrom(r, family)
-		switch series += len(family.Metric); {
-		case limited.N == 0:
-			return nil, fmt.Errorf("they have more than %d bytes", limit)
-		case from.IsSite && series > maxSiteSeries:
-			return nil, fmt.Errorf("they have more than %d series", maxSiteSeries)
-		case errors.Is(err, io.EOF):
-			return families, nil
-		case err != nil:
-			return nil, err
+	data, err := io.ReadAll(io.LimitReader(unpacked, limit+1))
+	if err != nil {
+		return nil, err
+	}
+	if int64(len(data)) > limit {
+		return nil, fmt.Errorf("they have more than %d bytes", limit)
+	}
+	var used siteUsage
+	for len(data) > 0 {
+		message, size := protowire.ConsumeBytes(data)
+		if size < 0 {
+			return nil, protowire.ParseError(size)
 		}
+		data = data[size:]
+		family := &dto.MetricFamily{}
 		if from.IsSite {
-			family.Metric = slices.DeleteFunc(family.Metric, func(m *dto.Metric) bool { return !isOwnSeries(from.ID, family.GetName(), m) })
+			err = decodeSiteFamily(message, family, from.ID, &used)
+		} else {
+			err = proto.Unmarshal(message, family)
+		}
+		if err != nil {
+			return nil, err
 		}
 		if len(family.Metric) > 0 {
 			families = append(families, family)
 		}
 	}
+	return families, nil
+}
+
+// decodeSiteFamily decodes a family within the site's limits, and keeps only the site's own series.
+func decodeSiteFamily(message []byte, family *dto.MetricFamily, site string, used *siteUsage) error {
+	if err := used.addObjects(message, family.ProtoReflect().Descriptor()); err != nil {
+		return err
+	}
+	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(message, family); err != nil {
+		return err
+	}
+	isOurs := isRouterFamily(family.GetName())
+	family.Metric = slices.DeleteFunc(family.Metric, func(m *dto.Metric) bool { return !isOurs || !isOwnSeries(site, m) })
+	if len(family.Metric) == 0 {
+		return nil
+	}
+	return used.addText(family)
+}
+
+// isRouterFamily reports whether a router can have a family of this name.
+func isRouterFamily(name string) bool {
+	return strings.HasPrefix(name, "qdr_") || strings.HasPrefix(name, "go_") || strings.HasPrefix(name, "process_")
 }
 
 // isOwnSeries reports whether a site's series says nothing about another router. The alerts and the dashboard combine
 // the series of all routers by the labels that it refuses.
-func isOwnSeries(site, family string, m *dto.Metric) bool {
-	isOurs := strings.HasPrefix(family, "qdr_") || strings.HasPrefix(family, "go_") || strings.HasPrefix(family, "process_")
-	return isOurs && m.TimestampMs == nil && !slices.ContainsFunc(m.Label, func(l *dto.LabelPair) bool {
+func isOwnSeries(site string, m *dto.Metric) bool {
+	return m.TimestampMs == nil && !slices.ContainsFunc(m.Label, func(l *dto.LabelPair) bool {
 		switch l.GetName() {
 		case "job", "instance", "namespace", "pod", "router", "cluster", "site_group":
 			return true

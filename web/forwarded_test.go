@@ -4,20 +4,28 @@ import (
 	"bytes"
 	"compress/gzip"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
+	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/protobuf/encoding/protodelim"
+	"google.golang.org/protobuf/proto"
 )
 
 var shop = Member{ID: "shop1", IsSite: true}
 
 func pack(t *testing.T, samples ...Sample) []byte {
 	t.Helper()
+	return packFamilies(t, toFamilies(samples)...)
+}
+
+func packFamilies(t *testing.T, families ...*dto.MetricFamily) []byte {
+	t.Helper()
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
-	for _, family := range toFamilies(samples) {
+	for _, family := range families {
 		if _, err := protodelim.MarshalTo(w, family); err != nil {
 			t.Fatal(err)
 		}
@@ -59,5 +67,51 @@ func TestSiteMetricsAreBounded(t *testing.T) {
 		if _, err := unpackMetrics(packed, shop); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("error %v, want %q", err, want)
 		}
+	}
+}
+
+func TestSmallReplyOfSiteCannotGrowAtHub(t *testing.T) {
+	long := strings.Repeat("x", 1<<20)
+	gauge := &dto.Metric{Gauge: &dto.Gauge{}}
+	buckets := func(n int) *dto.Histogram { return &dto.Histogram{Bucket: slices.Repeat([]*dto.Bucket{{}}, n)} }
+	family := func(name string, kind dto.MetricType, n int, m *dto.Metric) []byte {
+		return packFamilies(t, &dto.MetricFamily{Name: &name, Type: &kind, Metric: slices.Repeat([]*dto.Metric{m}, n)})
+	}
+	histogram := func(m *dto.Metric) []byte { return family("qdr_x", dto.MetricType_HISTOGRAM, 1, m) }
+	const tooLong, tooManySeries, tooManyObjects = "4194304 bytes as text", "20000 series", "160000 series, labels and values"
+	for name, tt := range map[string]struct {
+		packed []byte
+		want   string
+	}{
+		"a long label on each bucket": {histogram(&dto.Metric{Label: []*dto.LabelPair{{Name: new("a"), Value: &long}}, Histogram: buckets(100)}), tooLong},
+		"a long name on each series":  {family("qdr_"+long, dto.MetricType_GAUGE, 100, gauge), tooLong},
+		"buckets":                     {histogram(&dto.Metric{Histogram: buckets(maxSiteSeries)}), tooManySeries},
+		"quantiles": {family("qdr_x", dto.MetricType_SUMMARY, 1,
+			&dto.Metric{Summary: &dto.Summary{Quantile: slices.Repeat([]*dto.Quantile{{}}, maxSiteSeries)}}), tooManySeries},
+		"empty series":   {family("qdr_x", dto.MetricType_GAUGE, 1e6, &dto.Metric{}), tooManyObjects},
+		"empty labels":   {histogram(&dto.Metric{Label: slices.Repeat([]*dto.LabelPair{{}}, 1e6)}), tooManyObjects},
+		"empty families": {packFamilies(t, slices.Repeat([]*dto.MetricFamily{{}}, maxSiteObjects+1)...), tooManyObjects},
+		"native buckets": {histogram(&dto.Metric{Histogram: &dto.Histogram{PositiveDelta: make([]int64, 1e6)}}), tooManyObjects},
+		"unknown type":   {family("qdr_x", 99, 1, gauge), "unknown metric type"},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := unpackMetrics(tt.packed, shop)
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; !strings.Contains(fmt.Sprint(err), tt.want) || allocated > 32<<20 {
+			t.Errorf("%s: error %.100v after allocating %d bytes, want %q", name, err, allocated, tt.want)
+		}
+	}
+}
+
+func TestSiteMayUseAllItsSeries(t *testing.T) {
+	samples := make([]Sample, maxSiteSeries)
+	for i := range samples {
+		samples[i] = Sample{Name: fmt.Sprint("qdr_x", i%100), Help: "two\nlines", Value: float64(i),
+			Labels: [][2]string{{"broker", "shop1"}, {"queue", fmt.Sprint("shop1.q\n", i)}, {"a", "1"}, {"b", "2"}, {"c", "3"}}}
+	}
+	families, err := unpackMetrics(pack(t, samples...), shop)
+	if err != nil || !slices.EqualFunc(families, toFamilies(samples), func(a, b *dto.MetricFamily) bool { return proto.Equal(a, b) }) {
+		t.Errorf("%d families, error %v", len(families), err)
 	}
 }
