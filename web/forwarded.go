@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/model"
 	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -118,8 +119,12 @@ func decodeSiteFamily(message []byte, family *dto.MetricFamily, site string, use
 
 // isRouterFamily reports whether a router can have a family of this name.
 func isRouterFamily(name string) bool {
-	return strings.HasPrefix(name, "qdr_") || strings.HasPrefix(name, "go_") || strings.HasPrefix(name, "process_")
+	return isPlainName(name) && (strings.HasPrefix(name, "qdr_") || strings.HasPrefix(name, "go_") || strings.HasPrefix(name, "process_"))
 }
+
+// isPlainName reports whether a name has only ASCII letters, digits and underscores. The encoder would escape another
+// name after the hub has checked it, so that site.group would become site_group.
+func isPlainName(name string) bool { return model.LegacyValidation.IsValidLabelName(name) }
 
 // isOwnSeries reports whether a site's series says nothing about another router. The alerts and the dashboard combine
 // the series of all routers by the labels that it refuses.
@@ -131,7 +136,7 @@ func isOwnSeries(site string, m *dto.Metric) bool {
 		case "queue", "topic":
 			return !strings.HasPrefix(l.GetValue(), site+".")
 		}
-		return strings.HasPrefix(l.GetName(), "__")
+		return !isPlainName(l.GetName()) || strings.HasPrefix(l.GetName(), "__")
 	})
 }
 

@@ -46,6 +46,11 @@ func TestSiteCannotPoseAsAnotherRouter(t *testing.T) {
 		{"qdr_problems", "__name__", "up"}:               false,
 		{"qdr_known_broker_reachable", "router", "hub1"}: false,
 		{"qdr_cluster_stalled", "cluster", "hubs"}:       false,
+		{"qdr_problems", "site.group", "hubs"}:           false,
+		{"qdr_problems", "..name..", "up"}:               false,
+		{"qdr_problems", "", "any"}:                      false,
+		{"qdr_queue.consumers", "kind", "any"}:           false,
+		{"qdr_queue:consumers", "kind", "any"}:           false,
 		{"up", "kind", "any"}:                            false,
 	} {
 		packed := pack(t, Sample{Name: series[0], Labels: [][2]string{{series[1], series[2]}}})
