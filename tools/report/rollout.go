@@ -11,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"qdrouter/internal/base/safetext"
 	"qdrouter/management/client"
 	"qdrouter/management/client/compare"
 )
@@ -93,8 +94,20 @@ func (r unreachableRouter) rolloutEntry() rolloutEntry {
 	return rolloutEntry{router: r.id, state: rolloutUnknown, fault: r.reason, isOffline: r.offline, isForbidden: r.forbidden}
 }
 
-// readRollout asks the router for its serial. Qpid Dispatch omits the attributes that it lacks (MG 4.2).
+// maxFaultBytes limits one router's error, because a site is not trusted.
+const maxFaultBytes = 4096
+
+// readRollout is askRollout, except that it cuts a long error. That may be the router's sharedError or its refusal of the query.
 func (p *routerView) readRollout() rolloutEntry {
+	e := p.askRollout()
+	if len(e.fault) > maxFaultBytes {
+		e.fault = fmt.Sprintf("%s... (%d bytes in all)", safetext.Truncate(e.fault, maxFaultBytes), len(e.fault))
+	}
+	return e
+}
+
+// askRollout asks the router for its serial. Qpid Dispatch omits the attributes that it lacks (MG 4.2).
+func (p *routerView) askRollout() rolloutEntry {
 	var found *rows
 	err := p.failure
 	if err == nil {

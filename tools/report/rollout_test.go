@@ -143,3 +143,12 @@ func TestGeneralShowsTheSharedFileOnlyWhereItIsConfigured(t *testing.T) {
 		}
 	}
 }
+
+func TestRolloutCutsLongError(t *testing.T) {
+	sites := map[string]string{"Loud": sharedTables(`1, 7, "` + strings.Repeat("é", 1<<20) + `"`)}
+	for _, opts := range []Options{{}, {JSON: true}} {
+		if got := rolloutOf(t, sites, opts); len(got) > 20_000 || !strings.Contains(got, "... (2097152 bytes in all)") {
+			t.Errorf("JSON %v: %d bytes, which end with %q", opts.JSON, len(got), got[max(0, len(got)-200):])
+		}
+	}
+}
