@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"qdrouter/config"
 	"qdrouter/management/client"
 	"qdrouter/tools/report"
 )
@@ -38,6 +39,9 @@ type Options struct {
 
 // Run applies a file at the hub whose agent has this address.
 func Run(ctx context.Context, open report.Open, address string, o Options, out io.Writer) error {
+	if err := config.CheckSendable(filepath.Base(o.Path), o.Data); err != nil {
+		return refuse(out, err.Error())
+	}
 	agent, err := open(ctx, address)
 	if err != nil {
 		return err
@@ -116,11 +120,16 @@ func (o *Options) propose(ctx context.Context, agent *client.Agent, operation st
 	if len(faults) == 0 {
 		return plan, nil
 	}
+	return nil, refuse(out, faults...)
+}
+
+// refuse prints the errors of a file, and returns [ErrFailed].
+func refuse(out io.Writer, faults ...string) error {
 	for _, text := range faults {
 		fmt.Fprintf(out, "error: %s\n", text)
 	}
 	fmt.Fprintln(out, "Nothing has changed.")
-	return nil, ErrFailed
+	return ErrFailed
 }
 
 // printPlan prints the changes, the retirements with the messages that they would delete now, and the warnings.
