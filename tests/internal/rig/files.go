@@ -51,7 +51,7 @@ func CopyExample(t testing.TB, name string, ports map[string]string) string {
 		files = append(files, more...)
 	}
 	dir := t.TempDir()
-	port := regexp.MustCompile(`(port"?: ?|=127\.0\.0\.1:)(\d+)`)
+	port := regexp.MustCompile(`([pP]ort"?: ?|=127\.0\.0\.\d:)(\d+)`)
 	for _, path := range files {
 		data, err := os.ReadFile(path)
 		if err != nil {
