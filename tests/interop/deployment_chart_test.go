@@ -4,9 +4,7 @@ package interop
 
 import (
 	"crypto/x509"
-	"encoding/base64"
 	"fmt"
-	"maps"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -27,8 +25,10 @@ type manifest struct {
 	Metadata struct{ Name string }
 	Data     map[string]string
 	Spec     struct {
-		Ports   []struct{ Port int }
-		Ingress []struct {
+		Type     string
+		Selector map[string]any
+		Ports    []struct{ Port int }
+		Ingress  []struct {
 			From  []any
 			Ports []struct{ Port int }
 		}
@@ -115,7 +115,7 @@ func (d *deployment) startPod(ordinal int, spec podSpec, files map[string]map[st
 	name, ip := fmt.Sprint("router-", ordinal), fmt.Sprint("127.0.0.", ordinal+1)
 	root := filepath.Join(d.dir, name)
 	relocate := strings.NewReplacer("/etc/", root+"/etc/", "/var/", root+"/var/", "$(POD_NAME)", name,
-		"    host: 127.0.0.1\n", "", "listener {\n", "listener {\n    host: "+ip+"\n", "0.0.0.0", ip).Replace
+		"    host: 127.0.0.1\n", "", "listener {\n", "listener {\n    host: "+ip+"\n", "roster {\n", "roster {\n    host: "+ip+"\n", "0.0.0.0", ip).Replace
 	volumes := map[string]map[string]string{}
 	for _, v := range spec.Volumes {
 		volumes[v.Name] = files[v.Secret.Name+v.ConfigMap.Name]
@@ -123,7 +123,7 @@ func (d *deployment) startPod(ordinal int, spec podSpec, files map[string]map[st
 	container := spec.Containers[0]
 	for _, mount := range container.Mounts {
 		for file, text := range volumes[mount.Name] {
-			if strings.HasSuffix(file, ".conf") {
+			if mount.Name == "config" {
 				text = relocate(d.withFreePorts(text))
 			}
 			d.write(filepath.Join(name, mount.Path, file), text)
@@ -137,28 +137,35 @@ func (d *deployment) startPod(ordinal int, spec podSpec, files map[string]map[st
 	d.t.Cleanup(router.Kill) // the last members could not drain
 }
 
+// guideValues returns the values files of the Kubernetes guide: those of the secure deployment, and that of a hub.
+func guideValues(t *testing.T) (secure []string, hub string) {
+	for _, block := range rig.FencedBlocks(rig.ReadFile(t, "docs/deploy/kubernetes.md"), "yaml") {
+		if strings.HasPrefix(block, "# helm values for a hub\n") {
+			hub = block
+		} else {
+			secure = append(secure, block)
+		}
+	}
+	return secure, hub
+}
+
 // The values of the Kubernetes guide give a whole deployment. The provider's keys come from a file.
 func TestDeploymentFromTheChart(t *testing.T) {
 	t.Parallel()
 	d, key := newDeployment(t, "router.default.svc"), issuertest.NewKey("k")
 	d.write("keys.json", string(issuertest.KeySet(key)))
-	all, err := renderChart(t, append(rig.FencedBlocks(rig.ReadFile(t, "docs/deploy/kubernetes.md"), "yaml"), "tokenIssuer: {jwksFile: keys.json}")...)
+	values, _ := guideValues(t)
+	all, err := renderChart(t, append(values, "tokenIssuer: {jwksFile: keys.json}")...)
 	d.check(err)
 
 	ca := testca.New(t, "CA")
 	ca.Write(t, d.dir, "ca")
 	ca.Issue(t, x509.Certificate{DNSNames: []string{d.host}, NotAfter: time.Now().AddDate(1, 0, 0)}).Write(t, d.dir, "tls")
 	d.run("mv ca.pem ca.crt; for user in admin app; do echo $user-secret | tee $user.password | qdusers -f users add $user; done")
-	network := maps.Clone(all["Secret/router-network"].Data)
-	for name, encoded := range network {
-		text, err := base64.StdEncoding.DecodeString(encoded)
-		d.check(err)
-		network[name] = string(text)
-	}
 	files := map[string]map[string]string{
 		"router":         all["ConfigMap/router"].Data,
 		"router-shared":  all["ConfigMap/router-shared"].Data,
-		"router-network": network,
+		"router-network": d.secretFiles(all["Secret/router-network"]),
 		"router-tls":     {"tls.crt": d.read("tls.pem"), "tls.key": d.read("tls.key")},
 		"router-users":   {"users": d.read("users")},
 	}

@@ -1,3 +1,4 @@
+{{- include "qdrouter.validateRoster" . -}}
 {{- include "qdrouter.validate" . -}}
 {{- include "qdrouter.validateAccess" . -}}
 apiVersion: v1

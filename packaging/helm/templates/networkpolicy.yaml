@@ -16,6 +16,10 @@ spec:
         {{- end }}
     - from: {{ include "qdrouter.value" .Values.networkPolicy.monitoring }}
       ports: [{port: 8080}{{ if include "qdrouter.consoleExposed" . }}, {port: 5674}{{ end }}]
+    {{- if include "qdrouter.hubsKey" . }}
+    - from: {{ include "qdrouter.value" (.Values.networkPolicy.sites | default list) }}
+      ports: [{port: 5702}]
+    {{- end }}
     - from:
         - podSelector:
             matchLabels: {{ include "qdrouter.labels" . }}

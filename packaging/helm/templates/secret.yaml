@@ -1,4 +1,4 @@
-{{- if and (include "qdrouter.networked" .) (not .Values.network.secretName) }}
+{{- if and (include "qdrouter.networkCertificate" .) (not .Values.network.secretName) }}
 {{- $name := printf "%s-network" (include "qdrouter.name" .) }}
 apiVersion: v1
 kind: Secret

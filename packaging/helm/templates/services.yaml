@@ -25,6 +25,25 @@ spec:
   ports:
     - {name: routers, port: 55671}
     - {name: cluster, port: 5770}
+{{- if include "qdrouter.hubsKey" . }}
+{{- $service := .Values.roster.service | default dict }}
+{{- range until (int .Values.replicas) }}
+{{- $pod := printf "%s-%d" (include "qdrouter.name" $) . }}
+---
+# A site connects to every hub, so each needs its own address. That address can be public, because it has no port for clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ printf "%s-sites" $pod | quote }}
+  labels: {{ include "qdrouter.labels" $ }}
+  annotations: {{ include "qdrouter.value" ($service.annotations | default dict) }}
+spec:
+  type: {{ $service.type | default "ClusterIP" }}
+  selector: {statefulset.kubernetes.io/pod-name: {{ quote $pod }}}
+  ports:
+    - {name: sites, port: 5702, targetPort: sites}
+{{- end }}
+{{- end }}
 {{- if include "qdrouter.consoleExposed" . }}
 ---
 apiVersion: v1

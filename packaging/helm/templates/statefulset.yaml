@@ -1,4 +1,4 @@
-{{- $networked := include "qdrouter.networked" . -}}
+{{- $certificate := include "qdrouter.networkCertificate" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -74,6 +74,9 @@ spec:
             {{- range include "qdrouter.clientPorts" . | fromYamlArray }}
             - {name: {{ .name | quote }}, containerPort: {{ int .port }}}
             {{- end }}
+            {{- if include "qdrouter.hubsKey" . }}
+            - {name: sites, containerPort: 5702}
+            {{- end }}
             - {name: monitor, containerPort: 8080}
           startupProbe:  # a broker loads its queues before the listeners open
             httpGet: {path: /healthz, port: monitor}
@@ -102,7 +105,10 @@ spec:
             {{- if include "qdrouter.sharedConfigMap" . }}
             - {name: shared-configuration, mountPath: /etc/qdrouter/shared, readOnly: true}
             {{- end }}
-            {{- if $networked }}
+            {{- if include "qdrouter.hubsKey" . }}
+            - {name: roster, mountPath: /etc/qdrouter/roster, readOnly: true}
+            {{- end }}
+            {{- if $certificate }}
             - {name: network, mountPath: /etc/qdrouter/network, readOnly: true}
             {{- end }}
             {{- if .Values.tls.secretName }}
@@ -130,7 +136,11 @@ spec:
         - name: router-state
           emptyDir: {}
         {{- end }}
-        {{- if $networked }}
+        {{- with include "qdrouter.hubsKey" . }}
+        - name: roster
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+        {{- if $certificate }}
         - name: network
           secret: {secretName: {{ .Values.network.secretName | default (printf "%s-network" (include "qdrouter.name" .)) | quote }}, defaultMode: 288}
         {{- end }}
