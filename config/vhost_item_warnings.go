@@ -19,10 +19,14 @@ func listOf(attr string, items ...string) *address.List {
 	return address.NewList(items)
 }
 
+// admitsAnyName reports whether the group can have users that it does not list.
+func (g *VhostGroup) admitsAnyName() bool {
+	return g.Name == "$default" || slices.Contains(g.List("users"), "*") || len(g.List("tokenGroups")) > 0
+}
+
 // userItemWarnings names the items in which one user's name can be taken for the start or end of another's (CFG P19, P20).
 func (g *VhostGroup) userItemWarnings() (texts []string) {
-	users := g.List("users")
-	anyName := g.Name == "$default" || slices.Contains(users, "*") || len(g.List("tokenGroups")) > 0
+	users, anyName := g.List("users"), g.admitsAnyName()
 	for _, attr := range []string{"sources", "targets", "sourcePattern", "targetPattern", "clientIds", "hostedAddresses"} {
 		for _, item := range g.List(attr) {
 			_, after, hasUser := strings.Cut(item, address.UserToken)
@@ -40,6 +44,7 @@ func (g *VhostGroup) userItemWarnings() (texts []string) {
 			case i >= 0:
 				texts = append(texts, fmt.Sprintf("%s: '%s' does not apply to the user '%s', whose name is not one word: list that user's addresses instead", attr, item, users[i]))
 			case delimiter == "/": // the recommended form
+			case attr == "hostedAddresses" && excludes(longer): // the form for sites; a hub reports each queue that it refuses
 			case anyName && excludes(longer):
 				texts = append(texts, fmt.Sprintf("%s: '%s' does not apply to a user whose name is not one word, such as '%s'", attr, item, longer))
 			case anyName && open:
@@ -86,6 +91,16 @@ func (c *Config) guardedKinds() []guardedKind {
 	return []guardedKind{subscriptions, deadLetters}
 }
 
+// likelyUsers returns the users for which ${user} could match a queue's name: those that the group lists and, if it admits
+// others, each word of the name. A word with the "::" of a subscription is not a user's name.
+func (g *VhostGroup) likelyUsers(name string) []string {
+	if !g.admitsAnyName() {
+		return g.List("users")
+	}
+	words := slices.DeleteFunc(address.Pattern(name).Tokens(), func(word string) bool { return strings.Contains(word, "::") })
+	return append(words, g.List("users")...)
+}
+
 // guardedWarnings returns a warning for each item of the group's sources that matches a guarded queue of the
 // configuration, but does not grant access to it. A tenant's sources omit the vhost's name, so each queue is
 // also checked without that prefix.
@@ -97,8 +112,8 @@ func (g *VhostGroup) guardedWarnings(vhost string, kinds []guardedKind) (texts [
 			for _, kind := range kinds {
 				withholds := func(name string) bool {
 					users := []string{""}
-					if strings.Contains(item, address.UserToken) { // any word may be a user's name
-						users = append(address.Pattern(name).Tokens(), g.List("users")...)
+					if strings.Contains(item, address.UserToken) {
+						users = g.likelyUsers(name)
 					}
 					return slices.ContainsFunc(users, func(user string) bool { return list.Has(name, user) && kind.lacks(all, name, user) })
 				}

@@ -20,6 +20,11 @@ func TestMisleadingPolicyItemsAreNamed(t *testing.T) {
 		`"users": "a", "sources": "events.*"`:                                      "'events.*' does not open",
 		`"users": "events", "sources": "${user}.*"`:                                "'${user}.*' does not open",
 		`"users": "a", "sources": "events.*, events.eu::billing"`:                  "",
+		`"users": "a, b", "sources": "_$qd.*, ${user}, ${user}.*"`:                 "",
+		`"users": "*", "sources": "${user}", "hostedAddresses": "${user}.*"`:       "",
+		`"users": "*", "sources": "${user}/*"`:                                     "'${user}/*' does not open",
+		`"users": "a.b", "hostedAddresses": "${user}.*"`:                           "does not apply to the user 'a.b'",
+		`"users": "*", "hostedAddresses": "${user}*"`:                              "of the user 'ab'",
 		`"users": "a", "sources": "app.*"`:                                         "'app.*' does not open 'app.dead'",
 		`"users": "a", "sources": "app.*, app.dead"`:                               "",
 		`"users": "a", "sourcePattern": "app.#"`:                                   "",
@@ -27,7 +32,8 @@ func TestMisleadingPolicyItemsAreNamed(t *testing.T) {
 	} {
 		cfg, err := Parse("test.json", FormatJSON, []byte(`[["policy", {"enableVhostPolicy": true}], ["topic", {"name": "h/events.eu"}],
 			["queue", {"name": "app.dead"}], ["queueTemplate", {"prefix": "h/jobs", "deadLetterAddress": "h/jobs.dead"}],
-			["subscription", {"name": "h/events.eu::billing"}], ["vhost", {"hostname": "h", "groups": {"g": {"remoteHosts": "*", `+group+`}}}]]`))
+			["subscription", {"name": "h/events.eu::billing"}], ["topic", {"name": "prices"}], ["subscription", {"name": "prices::a"}],
+			["vhost", {"hostname": "h", "groups": {"g": {"remoteHosts": "*", `+group+`}}}]]`))
 		if err != nil {
 			t.Fatal(err)
 		}
