@@ -99,6 +99,10 @@ func TestYAML(t *testing.T) {
 		{name: "text", file: "hello", problems: []string{"1: the file must be a list or a map of sections"}},
 		{name: "two keys", file: "- router:\n- listener:\n  log:\n", problems: []string{"2: each item of the list must be a map with one key, the name of the section"}},
 		{name: "section is text", file: "\nrouter: A", problems: []string{"2 router: a section must be a map from attributes to values"}},
+		{name: "a no-break space after the only key", file: "router:\n  id:\u00a0A\n", problems: []string{
+			"2 router: a section must be a map from attributes to values (line 2 has the character U+00A0 after a colon: replace it by an ordinary space)"}},
+		{name: "a no-break space after a later key", file: "router:\n  mode: edge\n  id:\u202fA\n  area: 0\n", problems: []string{
+			"3: could not find expected ':' (line 3 has the character U+202F after a colon: replace it by an ordinary space)"}},
 		{name: "section is a list in a list", file: "- listener:\n  - port: 1\n", problems: []string{"2 listener: a section must be a map from attributes to values"}},
 		{name: "key is a list", file: "router:\n  ? [a]\n  : b\n", problems: []string{"2 router: the name of an attribute must be text"}},
 		{name: "no follow-up errors after a syntax error", file: "- listener: {role: inter-router}\n- x\n- router: {mode: interior}\n",

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"gopkg.in/yaml.v3"
 )
@@ -24,6 +25,24 @@ const (
 // readYAML reads the YAML format: a list of maps with one key, which is the name of
 // a section, or one map from such names to a section or a list of sections.
 func readYAML(text string) ([]*section, *syntaxError) {
+	sections, err := readYAMLSections(text)
+	if err == nil {
+		return sections, nil
+	}
+	if m := oddSpaceAfterKey.FindStringSubmatchIndex(text); m != nil {
+		space, _ := utf8.DecodeRuneInString(text[m[2]:])
+		hint := fmt.Sprintf(" (line %d has the character %U after a colon: replace it by an ordinary space)", 1+strings.Count(text[:m[2]], "\n"), space)
+		if err.text += hint; err.plain != "" {
+			err.plain += hint
+		}
+	}
+	return sections, err
+}
+
+// oddSpaceAfterKey finds a key that YAML reads as text, because a character that only looks like a space follows its colon.
+var oddSpaceAfterKey = regexp.MustCompile(`(?m)^[ -]*[\w-]+:([^\P{Zs} ])`)
+
+func readYAMLSections(text string) ([]*section, *syntaxError) {
 	var doc yaml.Node
 	dec := yaml.NewDecoder(strings.NewReader(text))
 	switch err := dec.Decode(&doc); {
