@@ -29,6 +29,10 @@ func checkBackupFlags(flags *pflag.FlagSet, args []string) (err error) {
 	if path, _ := flags.GetString("backup"); path == "" || path == "-" || slices.Contains(args, "store") {
 		return cli.UsageError("--backup needs the name of a file and a running router: qdcluster HOST --backup FILE")
 	}
+	if flags.Changed("del-connection") {
+		return cli.UsageError("in qdcluster, -d disconnects a client, and does not select an edge router. " +
+			"To back up a router, connect to that router: qdcluster HOST --backup FILE")
+	}
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Changed && !slices.Contains([]string{"backup", "broker", "force", "numeric"}, f.Name) {
 			err = cli.UsageError("--backup cannot be combined with --" + f.Name)

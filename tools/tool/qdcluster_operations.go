@@ -104,7 +104,7 @@ func (t *clusterTool) addMember(ctx context.Context, member string) error {
 			return client.Failf("ClusterError", "The router is part of several clusters: specify one, as in %s", identity)
 		}
 	}
-	if !t.confirm("The member " + id + " will move its current data to a backup directory and receive the queues of this cluster") {
+	if !t.confirm("The router " + id + " will join the cluster and receive its queues. If it has other data, that data moves to a backup directory") {
 		return errCanceled
 	}
 	if err := t.invoke(ctx, "ADD", identity, client.Map{{Key: "address", Value: address}}); err != nil {

@@ -39,6 +39,27 @@ func TestQdclusterAsksForConfirmation(t *testing.T) {
 	}
 }
 
+// The tool cannot know whether a router outside the cluster has data, so its question claims none.
+func TestQdclusterAddAsksAboutAdmission(t *testing.T) {
+	var out strings.Builder
+	tool := clusterTool{streams: cli.Streams{In: strings.NewReader("n\n"), Out: &out}, members: []clusterMember{{id: "A", cluster: "c"}}}
+	const want = "The router D will join the cluster and receive its queues. If it has other data, that data moves to a backup directory"
+	if err := tool.addMember(t.Context(), "D=10.0.0.4:5770"); err != errCanceled || !strings.Contains(out.String(), want) {
+		t.Errorf("error %v after %q, want a canceled operation after %q", err, out.String(), want)
+	}
+}
+
+// In qdstat and qdmanage, -d selects an edge router.
+func TestQdclusterBackupExplainsOptionD(t *testing.T) {
+	flags := Qdcluster("", Stores{}).Groups[0].Flags
+	if err := flags.Parse([]string{"-d", "shop1", "--backup", "file"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkBackupFlags(flags, nil); err == nil || !strings.Contains(err.Error(), "does not select an edge router") {
+		t.Errorf("got %v, want an explanation of -d", err)
+	}
+}
+
 func TestQdclusterShowsVersionsDuringAnUpgrade(t *testing.T) {
 	var out strings.Builder
 	tool := clusterTool{streams: cli.Streams{Out: &out}, members: []clusterMember{
