@@ -36,14 +36,20 @@ type fleet struct {
 	running sync.WaitGroup
 }
 
+// newFleet returns a fleet without routers. The caller defers stop.
+func newFleet(trip time.Duration) *fleet {
+	f := &fleet{dir: must(os.MkdirTemp("", "network")), clients: freeAddress(), edges: freeAddress(), web: freeAddress()}
+	f.ctx, f.cancel = context.WithCancel(context.Background())
+	f.uplinks = startProxy(f.edges, trip)
+	return f
+}
+
 // startFleet returns when the hub has all sites' brokers online. The caller defers stop.
 func startFleet(sites int, trip time.Duration) *fleet { return startFleetWith(sites, trip, nil) }
 
 // startFleetWith calls prepare, if it is not nil, before any router starts. It adds the result to the hub's file.
 func startFleetWith(sites int, trip time.Duration, prepare func(*fleet) string) *fleet {
-	f := &fleet{dir: must(os.MkdirTemp("", "network")), clients: freeAddress(), edges: freeAddress(), web: freeAddress()}
-	f.ctx, f.cancel = context.WithCancel(context.Background())
-	f.uplinks = startProxy(f.edges, trip)
+	f := newFleet(trip)
 	started := false
 	defer func() {
 		if !started {

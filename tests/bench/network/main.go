@@ -24,7 +24,7 @@ var (
 
 var scenarios = map[string]func(){
 	"restart": measureRestart, "subscribe": measureSubscription, "doctor": measureDoctor, "why": measureWhy, "console": measureConsole,
-	"rollout": measureRollout, "unchanged": measureUnchangedText,
+	"rollout": measureRollout, "unchanged": measureUnchangedText, "plan": measurePlan, "admit": measureAdmission, "apply": measureApply,
 }
 
 // A failure ends the program by a panic, so that the deferred calls stop the hub.
