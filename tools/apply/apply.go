@@ -120,7 +120,7 @@ func (o *Options) propose(ctx context.Context, agent *client.Agent, operation st
 		return nil, err
 	}
 	plan, _ := reply.(client.Map)
-	return plan, refuse(plan.Texts("errors"), out)
+	return plan, refuse(out, plan.Texts("errors")...)
 }
 
 // checkHubs refuses a plan that is wrong for another hub, which the planning hub cannot see. It returns the hubs of the
@@ -145,19 +145,14 @@ func (o *Options) checkHubs(ctx context.Context, open report.Open, address strin
 	if len(faults) == 0 && len(absent) > 0 && plan.Number("baseSerial") == 0 {
 		fmt.Fprintf(out, "warning: this hub has no shared file, and cannot reach %s. This file replaces any that they have, with removals that the plan cannot show\n", strings.Join(absent, ", "))
 	}
-	return absent, refuse(faults, out)
+	return absent, refuse(out, faults...)
 }
 
 // refuse prints the faults of a file and returns [ErrFailed], unless there are none.
-func refuse(faults []string, out io.Writer) error {
+func refuse(out io.Writer, faults ...string) error {
 	if len(faults) == 0 {
 		return nil
 	}
-	return nil, refuse(out, faults...)
-}
-
-// refuse prints the errors of a file, and returns [ErrFailed].
-func refuse(out io.Writer, faults ...string) error {
 	for _, text := range faults {
 		fmt.Fprintf(out, "error: %s\n", text)
 	}
