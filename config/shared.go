@@ -39,14 +39,18 @@ type SharedText struct {
 type Retirement struct {
 	Site  string   `json:"site"`
 	Names []string `json:"names,omitempty"` // of queues, topics and subscriptions
+	// Base is the serial of the text against which the operator has seen the plan. What a later text has defined under
+	// one of the names is not part of the consent.
+	Base int64 `json:"base"`
 }
 
-// RetiredNames returns the names of the queues, topics and subscriptions of the retired sites. t may be nil.
-func (t *SharedText) RetiredNames() map[string]bool {
+// RetiredNames returns the names that t lets a store delete with their messages, if the last text that the store
+// has had is the one with this serial.
+func (t *SharedText) RetiredNames(stored int64) map[string]bool {
 	names := map[string]bool{}
-	if t != nil {
-		for _, r := range t.Retired {
-			for _, name := range r.Names {
+	for _, r := range t.Retired {
+		for _, name := range r.Names {
+			if stored <= r.Base {
 				names[name] = true
 			}
 		}

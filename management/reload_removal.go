@@ -53,7 +53,7 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		return nil
 	}
 	brokerOf, hosts := map[string]string{}, map[*config.SharedText]config.NameHosts{}
-	leaving, confirmed := map[string]bool{}, map[*config.SharedText]map[string]bool{}
+	leaving, confirmed := map[string]bool{}, map[string]map[string]bool{}
 	for _, e := range sections.Listed(file) {
 		brokerOf[e.Str("name")] = e.Str("broker")
 	}
@@ -78,10 +78,10 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 			rm, topics[at].subscriptions = topics[at], append(topics[at].subscriptions, c)
 		}
 		text := file.SharedTextOf(owner)
-		if _, isRead := confirmed[text]; !isRead {
-			confirmed[text] = text.RetiredNames()
+		if _, isRead := confirmed[owner]; !isRead {
+			confirmed[owner] = a.retiredNames(owner, text)
 		}
-		if rm.before == c.before && confirmed[text][name] && !isInFile {
+		if rm.before == c.before && confirmed[owner][name] && !isInFile {
 			rm.isConfirmed = true
 			continue
 		}
@@ -94,6 +94,18 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		}
 	}
 	return removals
+}
+
+// retiredNames returns the names that a broker may delete with their messages as it takes a shared text, which may be nil (CFG B51).
+func (a *Agent) retiredNames(broker string, text *config.SharedText) map[string]bool {
+	b := a.runningBroker(broker)
+	if b == nil || text == nil || len(text.Retired) == 0 {
+		return nil
+	}
+	if stored := StoredSharedText(b.AppliedSections()); stored != nil {
+		return text.RetiredNames(stored.Serial)
+	}
+	return nil
 }
 
 // storedAs returns the broker's entity with the name and type of a section, or nil. An entity of another type

@@ -2,6 +2,7 @@ package management
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -81,7 +82,7 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 		plan := a.planFor(name)
 		if text := a.currentConfig.SharedTextOf(name); text != nil {
 			if slices.Contains(caughtUp, name) && !plan.NeedsCatchUp(text) {
-				a.warnOfLeftovers(name, a.resumeMoves(name, plan, plan.Leftovers(a.sectionsOf(name))))
+				a.warnOfLeftovers(name, plan.StoredText(), a.resumeMoves(name, plan, plan.Leftovers(a.sectionsOf(name))))
 			}
 			a.storeRecord(name, plan.Record())
 		}
@@ -165,6 +166,7 @@ func (a *Agent) compareTexts(broker string, stored *config.SharedText) {
 // has another. failed is the serial of a text that the router has refused, or of which a section needs an operator.
 func (a *Agent) sharedReport() (r SharedReport, failed int64) {
 	r = a.server.SharedReport()
+	r.Fault = cmp.Or(r.Fault, a.describeIdleBroker())
 	var first *finding
 	a.visitFindings(sharedStallLimit, func(f *finding) {
 		if f.ofShared && (first == nil || cmp.Or(compareBools(f.waits, first.waits), cmp.Compare(f.Subject, first.Subject)) < 0) {
@@ -180,6 +182,24 @@ func (a *Agent) sharedReport() (r SharedReport, failed int64) {
 	}
 	r.Fault = first.Text
 	return r, r.Serial
+}
+
+// describeIdleBroker names a broker that cannot take the sections of the shared text now, or returns "". A cluster's
+// leader reports for its followers.
+func (a *Agent) describeIdleBroker() string {
+	for _, e := range a.brokers() {
+		name := e.Str("name")
+		switch m := a.server.Cluster(name); {
+		case a.currentConfig.SharedTextOf(name) == nil, a.isInService(name):
+		case m == nil:
+			return fmt.Sprintf("Broker %s is not in service, so it cannot apply the shared file", name)
+		default:
+			if s := m.Status(); s.Leader == "" || s.Leader == s.Member {
+				return fmt.Sprintf("The cluster of broker %s has no leader in service, so it cannot apply the shared file", name)
+			}
+		}
+	}
+	return ""
 }
 
 // sharedStallLimit is the time without progress after which a report of the shared text does not wait for a broker.

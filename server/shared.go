@@ -39,6 +39,7 @@ type sharedExchange struct {
 	configured   bool       // the router has a sharedConfiguration section
 	copyFault    string     // why a follower's copy is missing or outdated
 	copyRemedy   string     // the remedy for copyFault
+	copiedSerial int64      // of the last attempt to write the copy
 	copyFailedAt time.Time  // when the last write of the copy has failed; zero if it has succeeded
 	fileRefusal  string     // why the last reload has refused the router's shared file
 
@@ -268,7 +269,7 @@ func (s *Server) exchangeShared() {
 			s.adoptStoredText(storedText{})
 			unlock()
 		}
-		s.retrySharedCopy()
+		s.renewSharedCopy()
 		role := s.updateSources()
 		s.sendDueShared()
 		if x.winsTie() {

@@ -175,6 +175,12 @@ func (s *Server) updateSharedCopy(cfg *config.Config) {
 	case x.stored.paths == nil:
 		x.stored, _, _ = findSharedCopy(s.cfg, s.opts.StateDir)
 	}
+	x.mu.Lock()
+	if held := x.version(); text != nil && held.Digest == text.Digest && held.Serial > text.Serial && !text.HasVersion() {
+		text = text.Renumbered(held.Serial, text.Retired) // or else a site would take a text between the two after a restart
+	}
+	x.copiedSerial = shared.VersionOf(text).Serial
+	x.mu.Unlock()
 	fault := ""
 	if err := x.stored.write(text); err != nil {
 		fault = fmt.Sprintf("its copy of the shared file lacks serial %d, which it may have to fetch again after a restart: %v", text.Serial, err)
@@ -192,11 +198,13 @@ func (s *Server) updateSharedCopy(cfg *config.Config) {
 	}
 }
 
-// retrySharedCopy writes the copy again after a failure, as often as the state file is retried.
-func (s *Server) retrySharedCopy() {
+// renewSharedCopy writes the copy again after a failure, as often as the state file is retried, and when a site's
+// unchanged excerpt has a higher serial.
+func (s *Server) renewSharedCopy() {
 	x := &s.shared
 	x.mu.Lock()
 	isDue := !x.copyFailedAt.IsZero() && time.Since(x.copyFailedAt) >= stateRetryInterval
+	isDue = isDue || (x.follower != nil && x.follower.Role == shared.Site && x.follower.Held().Serial > x.copiedSerial)
 	x.mu.Unlock()
 	if isDue {
 		defer s.lockReload()()

@@ -31,7 +31,7 @@ type Options struct {
 	DryRun bool
 	// Confirm asks the operator whether to apply the printed plan. It returns an error if it cannot ask.
 	Confirm func() (bool, error)
-	All     bool // an offline site is a failure
+	All     bool // check every site, of which none may be offline
 	Timeout time.Duration
 	Report  report.Options
 	Flush   func() error // writes out what was printed
@@ -87,7 +87,9 @@ func Run(ctx context.Context, open report.Open, address string, o Options, out i
 	if err != nil {
 		return err
 	}
-	gate.Serial, gate.Sites = applied.Number("serial"), append([]string{}, applied.Texts("affected")...)
+	if gate.Serial = applied.Number("serial"); !o.All {
+		gate.Sites = append([]string{}, applied.Texts("affected")...)
+	}
 	loggedOut := slices.Sorted(slices.Values(applied.Texts("loggedOut")))
 	gate.Expected = slices.DeleteFunc(connected, func(id string) bool { _, found := slices.BinarySearch(loggedOut, id); return found })
 	for _, site := range applied.Maps("retired") {

@@ -28,7 +28,7 @@ type gateOptions struct {
 
 func (o *gateOptions) addTo(flags *pflag.FlagSet) {
 	o.timeout = defaultWait
-	flags.BoolVar(&o.all, "all", false, "also wait for the routers that are offline, and fail without them")
+	flags.BoolVar(&o.all, "all", false, "wait for every router, also if it is offline or unchanged")
 	flags.Var(&o.timeout, "wait-timeout", "fail if the routers have not applied the shared file within `DURATION` (default 60s)")
 	cli.MarkAdded(flags, "all", "wait-timeout")
 }

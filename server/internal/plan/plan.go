@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/config/roster"
+	"qdrouter/internal/queuelink"
 )
 
 // A Network has the ids of the routers that the planning router knows, apart from those in a roster.
@@ -99,7 +100,8 @@ func unique(lists ...[]string) []string {
 
 func (p *planner) note(c change, id string) { p.at[c] = append(p.at[c], id) }
 
-// findRetired lists the sites that leave the roster. A name that the new text still has is not deleted.
+// findRetired lists the sites that leave the roster. A name that the new text still needs is not deleted, and a topic
+// takes all its subscriptions with it.
 func (p *planner) findRetired() {
 	place := map[string]int{}
 	for _, site := range p.old.Roster().Sites() {
@@ -111,25 +113,46 @@ func (p *planner) findRetired() {
 	if len(place) == 0 {
 		return
 	}
-	stays := Subjects(p.next)
-	for _, s := range p.old.Sections() {
-		i, isRetired := place[s.Site]
-		if isRetired && holdsMessages(s) && !stays[s.Subject] && !p.deleted[s.Subject] && !strings.Contains(s.Subject, "${") {
+	stays := neededNames(p.next)
+	topics := map[string]int{} // the places of the deleted topics
+	deleteWith := func(i int, s *config.SharedSection) {
+		if holdsMessages(s) && !stays[s.Subject] && !p.deleted[s.Subject] && !strings.Contains(s.Subject, "${") {
 			p.deleted[s.Subject], p.Retired[i].Deletes = true, append(p.Retired[i].Deletes, Deletion{s.Kind(), s.Subject})
+			if s.Kind() == "topic" {
+				topics[s.Subject] = i
+			}
 		}
 	}
+	for _, s := range p.old.Sections() {
+		if i, isRetired := place[s.Site]; isRetired {
+			deleteWith(i, s)
+		}
+	}
+	for _, s := range p.old.Sections() {
+		if i, isDeleted := topics[topicOf(s)]; isDeleted {
+			deleteWith(i, s)
+		}
+	}
+}
+
+// topicOf returns the topic of a subscription's section, or "".
+func topicOf(s *config.SharedSection) string {
+	if topic, _, ok := queuelink.SplitDeclared(s.Subject); ok && s.Kind() == "subscription" {
+		return topic
+	}
+	return ""
 }
 
 func holdsMessages(s *config.SharedSection) bool {
 	return s.Kind() == "queue" || s.Kind() == "topic" || s.Kind() == "subscription"
 }
 
-// Subjects returns the names of the queues, topics and subscriptions in a text.
-func Subjects(t *config.SharedText) map[string]bool {
+// neededNames returns the names of the queues, topics and subscriptions in a text, and of the topics that its subscriptions need.
+func neededNames(t *config.SharedText) map[string]bool {
 	names := map[string]bool{}
 	for _, s := range t.Sections() {
 		if holdsMessages(s) {
-			names[s.Subject] = true
+			names[s.Subject], names[topicOf(s)] = true, true
 		}
 	}
 	return names

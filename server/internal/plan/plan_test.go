@@ -79,10 +79,8 @@ func TestRetirementsTravelWithLaterTexts(t *testing.T) {
 	}
 	without := strings.Replace(fleet, "site { name: shop2;", "# ", 1)
 	for _, step := range [][2]string{
-		{without, "[{shop2 [prices::shop2]}]"},
-		{without + "# later\n", "[{shop2 [prices::shop2]}]"},
-		{without + "subscription { name: prices::shop2; routers: hubs }\n", "[{shop2 []}]"},
-		{without, "[{shop2 []}]"}, // nobody has confirmed the loss of that subscription's messages
+		{without, "[{shop2 [prices::shop2] 1}]"},
+		{without + "# later\n", "[{shop2 [prices::shop2] 1}]"},
 		{fleet, "[]"},
 	} {
 		if got := advance(step[0]); got != step[1] {

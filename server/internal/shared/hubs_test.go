@@ -31,11 +31,11 @@ func TestStoredFilesOfARosterOpen(t *testing.T) {
 		t.Errorf("the proven hubs are %s", got)
 	}
 	const content = `# qdrouter shared configuration, format 2 serial 1799444562 digest 4012038c8d061d14bdd359d1c84fc2e8 name "network.conf"
-[{"site":"shop2","names":["prices::shop2"]}]
+[{"site":"shop2","names":["prices::shop2"],"base":1799444000}]
 hubs { addresses: hub1=h:1 }
 `
 	text, err := DecodeCopy([]byte(content))
-	if err != nil || text.Serial != 1799444562 || !text.RetiredNames()["prices::shop2"] || !text.Roster().IsHub("hub1") || string(EncodeCopy(text)) != content {
+	if err != nil || text.Serial != 1799444562 || !text.RetiredNames(1799444000)["prices::shop2"] || len(text.RetiredNames(1799444001)) > 0 || !text.Roster().IsHub("hub1") || string(EncodeCopy(text)) != content {
 		t.Errorf("the copy has %+v, and the error %v", text, err)
 	}
 }

@@ -57,7 +57,7 @@ func TestAdmissionGivesOtherSitesNoText(t *testing.T) {
 		second := f.Join("shop2")
 		Start(second.Router)
 		second.AwaitLog("the hub's shared file lacks the line: site { name: shop2; key: " + second.Key)
-		f.MustApply(f.Hubs[1], withAll, "admits   shop2\n", "1 of 1 affected site")
+		f.MustApply(f.Hubs[1], withAll, "admits   shop2\n", "2 of 2 sites")
 		AwaitSerial(serialOf(f.Hubs[1]), first.Router, second.Router)
 		if n := countLogged(first.Router, "Applying serial"); n != 1 {
 			t.Errorf("shop1 has applied %d texts, want only its first", n)
