@@ -230,7 +230,7 @@ func TestShopExample(t *testing.T) {
 	for text, times := range map[string]int{
 		"first sale of shop1\n": 1, "first sale of shop2\n": 1, "first sale of shop3\n": 1, "sale 2\nsale 3\nsale 4\n": 1,
 		"price of tea: 3.20\nprice of milk: 1.10\n": 5, "that it cannot forward to sales": 1, "a broken teapot\n": 1,
-		"admits   shop1, shop2, shop3\n": 1, "at 3 of 3 hubs and 2 of 3 affected sites. Offline: shop1\n": 1, "at 3 of 3 hubs and 3 of 3 sites.\n": 1,
+		"admits   shop1, shop2, shop3\n": 1, "at 3 of 3 hubs and 2 of 3 affected sites. Offline: shop1\n": 1, "at 3 of 3 hubs and 3 of 3 sites.\n": 2,
 		"REMOVES  queue ${router}.returns at shop1, shop2, shop3\n": 1, "sends returns, sales -> sales\n": 1,
 		"admits   a new login of shop2\n": 1, "RETIRES  shop3, and DELETES prices::shop3": 1, "PRIVATE KEY": 0,
 	} {
