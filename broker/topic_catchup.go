@@ -236,14 +236,14 @@ func (c *valueChunk) copy(k *core, t *topic, seq queue.Seq, m queue.Message) {
 	if !s.selectsValue(k, &m) {
 		return
 	}
-	m = (&publication{topic: t.node, m: m}).copyFor(k, s.n)
+	m.Arrived = k.now // the value has not waited for a consumer, so the subscription's TTL starts now
+	m = (&publication{topic: t.node, m: m, isRetained: true}).copyFor(k, s.n)
 	if m.Expires != 0 && m.Expires <= k.now {
 		if s.forwardsValues() { // the target may have an earlier value of the key
 			s.placeDeletion(k, c.batch(k), &m)
 		}
 		return
 	}
-	m.Arrived = k.now // the value has not waited for a consumer
 	m.Durable = m.Durable || k.forcesDurable(s.n)
 	b := c.batch(k)
 	copied := b.newMessage()

@@ -26,7 +26,7 @@ func (s *subscription) forwardsValues() bool {
 func (n *node) expireValue(k *core, seq queue.Seq, m *queue.Message) (isHandled bool) {
 	var forwarders []*node
 	if n.holdsRetained() {
-		forwarders = slices.DeleteFunc(n.subscription.topic.valueForwarders(k), func(f *node) bool { return f.hasCopiedExpiry(n, m) })
+		forwarders = slices.DeleteFunc(n.subscription.topic.valueForwarders(k), func(f *node) bool { return f.hasCopiedExpiry(m) })
 	} else if n.subscription.forwardsValues() {
 		forwarders = []*node{n}
 	}
@@ -50,10 +50,9 @@ func (n *node) expireValue(k *core, seq queue.Seq, m *queue.Message) (isHandled 
 }
 
 // hasCopiedExpiry reports whether the forwarder n has had a copy of the retained value m that ends in time: either
-// in n, or by its ttl at the target. values holds m.
-func (n *node) hasCopiedExpiry(values *node, m *queue.Message) bool {
-	own, topic := n.q.Definition, values.q.Definition
-	return own.CatchUp == nil && m.Expires-m.Arrived <= math.MaxUint32 && own.DefaultTTL == topic.DefaultTTL && own.MaxTTL == topic.MaxTTL
+// in n, or by its ttl at the target.
+func (n *node) hasCopiedExpiry(m *queue.Message) bool {
+	return n.subscription.forwardsValues() && n.q.Definition.CatchUp == nil && m.Expires-m.Arrived <= math.MaxUint32
 }
 
 // mayHideNewerValue reports whether n has or forwards retained values, of which one may have a successor that
@@ -88,10 +87,11 @@ func (b *Broker) purgeValues(name string, values *node, s Selection, most int) (
 	})
 }
 
-// valueForwarders returns the subscriptions that forward the topic's retained values.
+// valueForwarders returns the subscriptions that forward the topic's retained values. They include the wildcard
+// subscriptions whose own settings lack retain.
 func (t *topic) valueForwarders(k *core) (found []*node) {
 	for n := range k.forwarders {
-		if s := n.subscription; s.forwardsValues() && t.node != nil && t.reaches(k, s) {
+		if s := n.subscription; s != nil && n.q.Definition.Forward.To != "" && n.role == queue.Live && t.node != nil && t.reaches(k, s) {
 			found = append(found, n)
 		}
 	}

@@ -79,6 +79,48 @@ func TestExpiryLeavesTheValueOfAnotherSource(t *testing.T) {
 	}
 }
 
+// A wildcard subscription has the settings of a template, but its target gets the lifetime of the topic's values.
+func TestForwardedValueEndsWithTheRetainedOne(t *testing.T) {
+	t.Parallel()
+	ttl := Attributes{"defaultTtl": 60_000}
+	for name, c := range map[string]struct {
+		template, topic Attributes
+		remaining       int
+	}{
+		"only the template has a TTL": {ttl, nil, 1},
+		"only the topic has a TTL":    {nil, ttl, 0},
+		"the template lacks retain":   {Attributes{"retain": false}, ttl, 0},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			centre := Interior(t, "centre", StoreSection(t), retaining("topic", "all"))
+			one := Edge(t, "one", StoreSection(t), retaining("topicTemplate", "one", c.template), retaining("topic", "one.seen", c.topic),
+				Forwarding("subscription", "one.*::up", "all")).Join(centre)
+			Start(centre, one)
+			quote(one, "one.seen", "a1")
+			centre.Agent(t).Await("topic", "all", Attributes{"retainedCount": 1})
+			time.Sleep(3 * time.Minute)
+			centre.Agent(t).Await("topic", "all", Attributes{"retainedCount": c.remaining})
+		})
+	}
+}
+
+// A new defaultTtl applies only to later publishes, so new subscribers and sites still get the earlier value.
+func TestValueThatIsOlderThanANewTTL(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		centre := Interior(t, "centre", StoreSection(t), retaining("topic", "prices"))
+		shop := Edge(t, "shop", StoreSection(t), retaining("topic", "shop.prices")).Join(centre)
+		Start(centre, shop)
+		quote(centre, "prices", "a1")
+		centre.Agent(t).Change("topic", "prices", "defaultTtl", 60_000)
+		time.Sleep(2 * time.Minute)
+		centre.Agent(t).MustCreate("subscription", "prices::shop", Attributes{"forwardTo": "shop.prices"})
+		time.Sleep(2 * time.Minute)
+		expectValues(centre.Connect(t).Receiver("prices"), "a1*")
+		expectValues(shop.Connect(t).Receiver("shop.prices"), "a1*")
+	})
+}
+
 func TestSiteLosesAValueAfterTheDefaultTTLOfTheCentre(t *testing.T) {
 	t.Parallel()
 	for _, isDown := range []bool{false, true} {
