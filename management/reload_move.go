@@ -1,7 +1,6 @@
 package management
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,8 +40,9 @@ func (a *Agent) applyMovingSubscriptions(rm *removal) {
 	}
 }
 
-// resumeMoves has retryWaiting complete the moves and the sites' retirements among a broker's leftovers, which
-// a restart or failover has interrupted. It returns the other leftovers, which only a request deletes.
+// resumeMoves has retryWaiting complete the moves among a broker's leftovers, which a restart or failover has interrupted.
+// It runs the removals of an applied text that the store has missed. That must precede the store's record of the text,
+// which ends the consent of a retirement. It returns the other leftovers, which only a request deletes.
 func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue.Definition) (others []*queue.Definition) {
 	if a.currentConfig.SharedTextOf(name) == nil {
 		return leftovers
@@ -57,21 +57,37 @@ func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue
 	}
 	moving := map[string]bool{}
 	q := a.sortQueueChanges(&Reload{}, a.currentConfig, changes)
+	missed := a.missedRemovals(name, plan, len(changes) > 0)
 	resume := func(rm *removal, refusal error) {
-		switch {
-		case refusal == nil && rm.isConfirmed:
-			a.awaitRemoval(rm, verdict{keptFor: errors.New("the retirement of its site is in progress")})
-		case refusal == nil && rm.isMove():
-			a.awaitRemoval(rm, verdict{isMoving: true, keptFor: fmt.Errorf("it is moving to %s", strings.Join(rm.awaited[rm.before.Str("name")], ", "))})
-		default:
+		note := plan.NoteKept
+		switch rm.wasShared = missed[rm.before.Str("name")]; {
+		case refusal != nil:
 			return
+		case rm.isMove():
+			a.awaitRemoval(rm, verdict{isMoving: true, keptFor: fmt.Errorf("it is moving to %s", strings.Join(rm.awaited[rm.before.Str("name")], ", "))})
+		case !rm.isConfirmed && !rm.wasShared:
+			return
+		case a.remove(&Reload{}, rm):
+			note = plan.NoteRemoved
 		}
 		for _, c := range rm.parts() {
-			plan.NoteKept(c.before)
+			note(c.before)
 			moving[c.before.Str("name")] = true
 		}
 	}
 	q.eachRemoval(false, resume)
 	q.eachRemoval(true, resume)
 	return slices.DeleteFunc(leftovers, func(d *queue.Definition) bool { return moving[d.Name] })
+}
+
+// missedRemovals returns the names that the last text in a broker's store gave this router, if a hub has numbered a
+// later one. An operator has then confirmed a plan with their removal, and waits for it.
+func (a *Agent) missedRemovals(broker string, plan *sections.Plan, hasLeftovers bool) map[string]bool {
+	names, former, text := map[string]bool{}, plan.StoredText(), a.currentConfig.SharedTextOf(broker)
+	if hasLeftovers && former != nil && former.Serial < text.Serial && text.Roster() != nil && !text.HasVersion() {
+		for _, s := range former.SectionsAt(a.routerID) {
+			names[strings.ReplaceAll(s.Subject, "${router}", a.routerID)] = true
+		}
+	}
+	return names
 }

@@ -32,6 +32,8 @@ type removal struct {
 	isReplaced bool
 	// isConfirmed is true if the name belongs to a retired site, so that an operator has accepted the loss of its messages.
 	isConfirmed bool
+	// wasShared is true if the section was in a shared text, although before is rebuilt from the store.
+	wasShared bool
 }
 
 // parts returns the changes of a removal, with the topic last.
@@ -222,7 +224,7 @@ func (a *Agent) describeKept(rm *removal, v verdict) string {
 func (a *Agent) listKept(rm *removal, v verdict) {
 	if text := a.describeKept(rm, v); text != rm.problem {
 		rm.problem = text
-		a.listChange(rm.change, text, finding{ofShared: rm.before.IsShared() || rm.isMove() || rm.isConfirmed, waits: rm.waits(v)})
+		a.listChange(rm.change, text, finding{ofShared: rm.before.IsShared() || rm.isMove() || rm.isConfirmed || rm.wasShared, waits: rm.waits(v)})
 	}
 }
 

@@ -82,7 +82,7 @@ func (a *Agent) finishSharedText(caughtUp []string) {
 		plan := a.planFor(name)
 		if text := a.currentConfig.SharedTextOf(name); text != nil {
 			if slices.Contains(caughtUp, name) && !plan.NeedsCatchUp(text) {
-				a.warnOfLeftovers(name, plan.StoredText(), a.resumeMoves(name, plan, plan.Leftovers(a.sectionsOf(name))))
+				a.warnOfLeftovers(name, a.resumeMoves(name, plan, plan.Leftovers(a.sectionsOf(name))))
 			}
 			a.storeRecord(name, plan.Record())
 		}

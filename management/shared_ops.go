@@ -63,7 +63,8 @@ type SharedPlan struct {
 	Changes, Warnings []string
 	Affected          []string // the sites that get another login, other rights or other sections
 	LoggedOut         []string // the sites whose present login ends
-	Hubs, HubKeys     []string // of the new text
+	Hubs              []string // of the new text
+	RemovedKeys       []string // the hubs' keys that the new text lacks
 	Retired           []RetiredSite
 }
 
@@ -73,7 +74,7 @@ type RetiredSite struct {
 	Deletes []Deletion
 }
 
-// A Deletion is a queue, topic or subscription, with the routers that lose it.
+// A Deletion is a queue, topic or subscription, with the routers that may have it. A hub keeps a name that has left it while that has messages.
 type Deletion struct {
 	Type, Name string
 	Routers    []string
@@ -169,7 +170,7 @@ func (p *SharedPlan) body() amqp.Map {
 		retired = append(retired, amqp.Map{{Key: "site", Value: r.Site}, {Key: "deletes", Value: deletes}})
 	}
 	return amqp.Map{{Key: "base", Value: p.Base}, {Key: "isNew", Value: p.IsNew}, {Key: "serial", Value: p.Serial}, {Key: "digest", Value: p.Digest},
-		{Key: "baseSerial", Value: p.BaseSerial}, {Key: "hubs", Value: stringList(p.Hubs)}, {Key: "hubKeys", Value: stringList(p.HubKeys)},
+		{Key: "baseSerial", Value: p.BaseSerial}, {Key: "hubs", Value: stringList(p.Hubs)}, {Key: "removedKeys", Value: stringList(p.RemovedKeys)},
 		{Key: "changes", Value: stringList(p.Changes)}, {Key: "warnings", Value: stringList(p.Warnings)},
 		{Key: "affected", Value: stringList(p.Affected)}, {Key: "loggedOut", Value: stringList(p.LoggedOut)}, {Key: "retired", Value: retired}}
 }

@@ -96,11 +96,12 @@ func (s agentServer) ProposeShared(q management.SharedProposal) (management.Shar
 	next = next.Renumbered(serial, p.Retirements(old, next))
 	result.IsNew, result.Serial, result.Digest = true, serial, next.Digest
 	result.Changes, result.Warnings, result.Affected = p.Changes, slices.Concat(warnings, p.Warnings), p.Affected
-	result.LoggedOut, result.Hubs, result.HubKeys = p.LoggedOut, next.Roster().HubIDs(), next.Roster().HubKeys()
+	result.LoggedOut, result.Hubs = p.LoggedOut, next.Roster().HubIDs()
+	result.RemovedKeys = slices.DeleteFunc(slices.Clone(old.Roster().HubKeys()), next.Roster().HasHubKey)
 	for _, r := range p.Retired {
 		retired := management.RetiredSite{Site: r.Site}
 		for _, d := range r.Deletes {
-			retired.Deletes = append(retired.Deletes, management.Deletion{Type: d.Kind, Name: d.Name, Routers: p.DeletedAt[d.Name]})
+			retired.Deletes = append(retired.Deletes, management.Deletion{Type: d.Kind, Name: d.Name, Routers: slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.DeletedAt[d.Name], old.Roster().HubIDs()))))})
 		}
 		result.Retired = append(result.Retired, retired)
 	}

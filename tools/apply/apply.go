@@ -139,7 +139,7 @@ func (o *Options) checkHubs(ctx context.Context, open report.Open, address strin
 			absent = append(absent, id)
 		case hub.Serial > plan.Number("baseSerial"):
 			faults = append(faults, fmt.Sprintf("the hub %s has serial %d, which this hub lacks so far: try again, or apply the file at %[1]s", id, hub.Serial))
-		case hub.Key != "" && !slices.Contains(plan.Texts("hubKeys"), hub.Key):
+		case slices.Contains(plan.Texts("removedKeys"), hub.Key):
 			faults = append(faults, fmt.Sprintf("%s: its hubs section lacks the key that %s presents, which is %s: replace that hub's key file first, or remove it from the addresses",
 				filepath.Base(o.Path), id, hub.Key))
 		}

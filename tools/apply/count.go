@@ -57,11 +57,18 @@ func (c *counter) depthsAt(id, entityType string) map[string]int64 {
 	if isAsked {
 		return depths
 	}
-	if table, err := c.agent.At(id).Query(c.ctx, entityType, []string{"name", "msgDepth"}, 0); err == nil {
+	attributes := []string{"name", "msgDepth"}
+	if entityType == "topic" {
+		attributes = append(attributes, "retainedCount")
+	}
+	if table, err := c.agent.At(id).Query(c.ctx, entityType, attributes, 0); err == nil {
 		depths = map[string]int64{}
 		for row := range table.All() {
-			entity := client.Map{{Key: table.Names[0], Value: row[0]}, {Key: table.Names[1], Value: row[1]}}
-			depths[entity.Text("name")] += entity.Number("msgDepth")
+			var entity client.Map
+			for i, name := range table.Names {
+				entity = entity.With(name, row[i])
+			}
+			depths[entity.Text("name")] += entity.Number("msgDepth") + entity.Number("retainedCount")
 		}
 	}
 	c.depths[[2]string{id, entityType}] = depths

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
@@ -82,5 +83,49 @@ func TestPlanAtAHubThatIsBehind(t *testing.T) {
 		f.Replace("name: x", "name: y")
 		f.ExpectFailedApply(f.Hubs[1], briefly, "apply the file at hub1", "Nothing has changed")
 		f.MustApply(f.Hubs[0], plainly)
+	})
+}
+
+func TestPlanCountsWhatAHubHasKept(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 2)
+		f.Sections = append(f.Sections, "topic { name: events.${site}; forEach: shops; routers: hub1 }", "subscription { name: events.${site}::a; forEach: shops; routers: hub1 }",
+			"topic { name: state.${site}; retain: yes; lastValueKey: k; forEach: shops; routers: hub1 }")
+		f.StartWith("shop1", "shop2")
+		f.Hubs[0].Publish("events.shop1", "a", "b", "c")
+		value := Durable("value")
+		value.ApplicationProperties = amqp.Map{{Key: "k", Value: 1}}
+		f.Hubs[0].Connect(t).Sender(Named, "state.shop1").Put(value)
+		f.Replace("events.${site}; forEach: shops; routers: hub1", "events.${site}; forEach: shops; routers: hub2")
+		f.Replace("::a; forEach: shops; routers: hub1", "::a; forEach: shops; routers: hub2")
+		f.ExpectFailedApply(f.Hubs[0], briefly, "is kept")
+		delete(f.Entries, "shop1")
+		f.MustApply(f.Hubs[0], dryRun, "events.shop1::a with 3 messages", "state.shop1 with 1 message")
+	})
+}
+
+// The text arrives while the cluster has no leader. The next leader dies as soon as it serves.
+func TestNewLeaderRunsTheRemovalsThatItsStoreHasMissed(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 3)
+		f.Sections = append(f.Sections, "queue { name: empty; routers: hubs }", "queue { name: backlog; routers: hubs }")
+		f.StartWith("shop1", "shop2")[1].Process.Kill()
+		f.Hubs[0].Publish("prices", "tea")
+		f.Hubs[0].Publish("backlog", "kept")
+		KillAndWait(f.Hubs[1])
+		KillAndWait(f.Hubs[2])
+		delete(f.Entries, "shop2")
+		f.Sections = f.Sections[:len(f.Sections)-2]
+		f.ExpectFailedApply(f.Hubs[0], briefly, "RETIRES  shop2")
+		Start(f.Hubs[1])
+		AwaitSerial(serialOf(f.Hubs[0]), f.Hubs[1])
+		leader := (&Cluster{T: t, Members: f.Hubs[:2]}).AwaitLeader()
+		time.Sleep(300 * time.Millisecond)
+		leader.Process.Kill()
+		Start(leader, f.Hubs[2])
+		leader = (&Cluster{T: t, Members: f.Hubs}).AwaitLeader()
+		leader.AwaitAbsence("subscription", "prices::shop2")
+		leader.AwaitAbsence("queue", "empty")
+		leader.ExpectQueued("backlog", "kept")
 	})
 }
