@@ -179,11 +179,35 @@ func subjectOf(s *section) string {
 	case s.name == "queue", s.name == "topic", s.name == "subscription":
 		return name
 	}
-	subject := cmp.Or(text("prefix"), text("pattern"), text("address"), text("addr"), text("hostname"), text("name"))
-	if direction := cmp.Or(text("direction"), text("dir")); direction != "" {
-		subject += " (" + direction + ")"
+	subject := cmp.Or(text("prefix"), text("pattern"), text("address"), text("addr"), text("hostname"), text("id"), text("name"))
+	if s.isLink() {
+		subject += " (" + strings.Join(s.linkTraits(), ", ") + ")"
 	}
 	return subject
+}
+
+// isLink reports whether a section is an autolink or a link route. A router may have several of those for one address.
+func (s *section) isLink() bool {
+	t := typeBySection(s.name)
+	return t != nil && (t.ShortName() == "autoLink" || t.ShortName() == "linkRoute")
+}
+
+// linkTraits returns what distinguishes an autolink or link route from the others of its address: its direction, and
+// its name or else the broker and the node that it leads to.
+func (s *section) linkTraits() []string {
+	traits := []string{cmp.Or(s.text("direction"), s.text("dir"))}
+	if name := s.text("name"); name != "" {
+		return append(traits, name)
+	}
+	for _, names := range [][2]string{{"containerId", "containerID"}, {"connection"}, {"externalAddress", "externalAddr"}, {"phase"}} {
+		if value := cmp.Or(s.text(names[0]), s.text(names[1])); value != "" {
+			traits = append(traits, names[0]+" "+value)
+		}
+	}
+	if a := s.get("fallback"); a != nil && !isNo(a.value) {
+		traits = append(traits, "fallback")
+	}
+	return traits
 }
 
 // text returns the value of an attribute as text, or "" if the section lacks it.
@@ -221,7 +245,13 @@ func At(id, text string) string { return strings.ReplaceAll(text, "${"+routerVar
 
 // Key returns a text that is equal for two sections if they define the same thing at the router with this id.
 func (s *SharedSection) Key(id string) string {
-	return s.name + " " + At(id, s.Subject) + " " + s.text("broker") + " " + s.text("fallback")
+	switch name := s.text("name"); {
+	case name != "" && s.isLink():
+		return s.name + " named " + At(id, name)
+	case s.text("pattern") != "": // it matches other addresses than a prefix with the same text
+		return s.name + " pattern " + At(id, s.Subject)
+	}
+	return s.name + " of " + At(id, s.Subject+" "+s.text("broker"))
 }
 
 // Problem returns a Problem of the file, located at an attribute of the section.

@@ -164,3 +164,46 @@ func TestHubsKeySecuresOnlyLinksWithoutALogin(t *testing.T) {
 		}
 	}
 }
+
+func TestWhichSectionsDefineTheSameThing(t *testing.T) {
+	const link, route = "autoLink { address: a; direction: in; ", "linkRoute { prefix: a; direction: in; "
+	for _, c := range []struct {
+		ofGroup, ofSite string
+		replaces        bool
+	}{
+		{link + "name: x; containerId: A", link + "name: y; containerId: B", false},
+		{link + "name: x; containerId: A", link + "name: y; containerId: A", false},
+		{link + "name: x; containerId: A", link + "name: x; containerId: B", true},
+		{link + "containerId: A", link + "containerId: B", false},
+		{link + "containerID: A", link + "containerID: B", false},
+		{link + "connection: A", link + "connection: B", false},
+		{link + "connection: A", link + "containerId: A", false},
+		{link + "connection: A; externalAddr: x", link + "connection: A; externalAddr: y", false},
+		{link + "connection: A", link + "connection: A; phase: 2", false},
+		{link + "connection: A", link + "connection: A; fallback: yes", false},
+		{link + "connection: A", link + "connection: A; fallback: no; mode: shared", true},
+		{link + "connection: A", "autoLink { address: a; direction: out; connection: A", false},
+		{route + "name: x; connection: A", route + "name: y; connection: B", false},
+		{route + "connection: A", route + "connection: B", false},
+		{route + "connection: A", route + "connection: A; addExternalPrefix: x", true},
+		{route + "connection: A", "linkRoute { pattern: a; direction: in; connection: A", false},
+		{"address { prefix: a", "address { pattern: a", false},
+		{"address { prefix: a", "address { prefix: a; distribution: closest", true},
+		{"vhost { id: a", "vhost { id: b", false},
+		{"vhost { id: a", "vhost { hostname: a", true},
+		{"queue { name: q; broker: a", "queue { name: q; broker: b", false},
+		{"queue { name: ${router}.q", "queue { name: shop1.q", true},
+		{"queueTemplate { prefix: q; broker: a", "queueTemplate { prefix: q; broker: b", false},
+		{"subscription { name: s; topic: a", "subscription { name: s; topic: b", false},
+		{"subscription { name: s; topic: a", "subscription { name: a::s", true},
+	} {
+		sections := c.ofGroup + "; routers: shop* }\n" + c.ofSite + "; routers: shop1 }\n"
+		roster, _, _ := strings.Cut(fleetText, "queue {")
+		for text, want := range map[string]int{roster + sections: 2 - btoi(c.replaces), sections: 2} { // only a text with a roster replaces sections
+			parsed, err := ParseNumbered("n.conf", []byte(text), 1, nil)
+			if got := len(parsed.SectionsAt("shop1")); err != nil || got != want {
+				t.Errorf("shop1 gets %d sections, with the error %v, want %d of\n%s", got, err, want, text)
+			}
+		}
+	}
+}
