@@ -27,6 +27,7 @@ func (p *planner) checkDrain(id string, removed *config.SharedSection) {
 // checkSelections finds the words in routers that select no router. A roster lists its sites, so such a word is
 // an error there. Without one the router may not have started yet, so it is an error only if the edit also takes
 // the section from a known router. A word that has selected no listed router in the old text either is accepted.
+// Without an old text it is only a warning: a mistake can remove nothing, and a hub that has lost its disk knows no router.
 func (p *planner) checkSelections() {
 	was, is := p.old.Roster(), p.next.Roster()
 	known := slices.DeleteFunc(unique(p.network.Followers, p.network.Others, []string{p.network.Self}), func(id string) bool { return was.GroupOf(id) != "" })
@@ -51,7 +52,7 @@ func (p *planner) checkSelections() {
 				(strings.Contains(word, "*") && slices.ContainsFunc(known, func(id string) bool { return s.Selects(word, id) }))
 			switch {
 			case isFine[word]:
-			case is != nil:
+			case is != nil && p.old != nil:
 				p.errs[*s.Problem(p.next.Name, "routers", fmt.Sprintf("'%s' selects no hub, site, siteGroup or other known router", word))] = true
 			case p.left[s.Kind()+" "+s.Written]:
 				p.errs[*s.Problem(p.next.Name, "routers", fmt.Sprintf("'%s' selects no known router, while the edit takes the %s %s from routers that have it. "+

@@ -28,3 +28,20 @@ func TestAutoLinksOfOneAddressAreSeparateSections(t *testing.T) {
 		f.MustApply(hub, dryRun, "REMOVES  autoLink orders (in, fromA) at hub1")
 	})
 }
+
+func TestHubWithoutItsDiskTakesTheSectionOfAnUnlistedRouter(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 1)
+		hub := f.Hubs[0]
+		depot := Edge(t, "depot", StoreSection(t)).Join(hub).Follow(hub)
+		f.StartWith()
+		Start(depot)
+		AwaitSerial(serialOf(hub), depot)
+		f.Sections = append(f.Sections, "queue { name: loads; routers: depot }")
+		f.MustApply(hub, plainly)
+		KillAndWait(depot)
+		hub.LoseDisk()
+		Start(hub)
+		f.MustApply(hub, plainly, "warning: network.conf:8: queue routers: 'depot' selects no router that hub1 knows")
+	})
+}
