@@ -54,10 +54,6 @@ type confReader struct {
 // readConf reads the conf format (CFG B2 to B11).
 func readConf(text string) *confReader {
 	r := &confReader{text: text, lines: strings.Split(text, "\n")}
-	if err := findPrivateKey(text); err != nil {
-		r.errors, r.incomplete = []*syntaxError{err}, true
-		return r
-	}
 	r.readFile()
 	return r
 }

@@ -161,6 +161,10 @@ func (l *loader) parseSections(file string, format Format, data []byte) (section
 		l.addSyntaxErrors(file, &syntaxError{line: e.Line, text: brief, plain: e.Advice()})
 		return nil, false
 	}
+	if err := findPrivateKey(text, format); err != nil {
+		l.addSyntaxErrors(file, err)
+		return nil, false
+	}
 	complete = true
 	var err *syntaxError
 	switch format {

@@ -19,7 +19,7 @@ const privateKeyFound = "this line starts a private key: remove the key, and giv
 
 // findPrivateKey returns an error for the first PEM header of a private key, or nil. A header in a comment is harmless
 // to a parser, unless the key's data follows outside the comment.
-func findPrivateKey(text string) *syntaxError {
+func findPrivateKey(text string, format Format) *syntaxError {
 	number, commented := 0, 0 // commented is the line of the latest header in a comment
 	for line := range strings.Lines(text) {
 		number++
@@ -28,7 +28,7 @@ func findPrivateKey(text string) *syntaxError {
 		}
 		switch at := privateKeyHeader.FindStringIndex(line); {
 		case at == nil:
-		case strings.Contains(line[:at[0]], "#"):
+		case format != FormatJSON && strings.Contains(line[:at[0]], "#"):
 			commented = number
 		default:
 			return &syntaxError{line: number, text: privateKeyFound}

@@ -42,3 +42,19 @@ func TestCommentMayHavePrivateKeyHeader(t *testing.T) {
 		}
 	}
 }
+
+func TestPastedPrivateKeyIsNotQuotedFromJSONOrYAML(t *testing.T) {
+	key := "-----BEGIN PRIVATE KEY----- " + strings.Repeat("c2VjcmV0", 8) + " -----END PRIVATE KEY-----"
+	for name, text := range map[string]string{
+		"a.json": `[["address", {"pattern": "a.#"}], ["roster", {"keyFile": "` + key + `"}]]`,
+		"a.yaml": "- roster: {keyFile: '" + key + "'}\n",
+	} {
+		_, own := Parse(name, FormatOf(name), []byte(text))
+		_, shared := ParseShared(name, []byte(text))
+		for _, err := range []error{own, shared} {
+			if want := name + ":1: " + privateKeyFound; fmt.Sprint(err) != want {
+				t.Errorf("error %v, want %s", err, want)
+			}
+		}
+	}
+}
