@@ -69,8 +69,10 @@ func checkRosterSection(e *Entity) (errs []error) {
 		refuse("", "set either keyFile or sslProfile")
 	}
 	if !isSiteSection(e) {
-		if e.Has("hubKey") {
-			refuse("hubKey", "only a site has this attribute: add hubs for a site, or remove hubKey for a hub")
+		for _, attr := range []string{"hubKey", "joinedAt"} {
+			if e.Has(attr) {
+				refuse(attr, "only a site has this attribute: add hubs for a site, or remove %s for a hub", attr)
+			}
 		}
 		if port := e.Int("port"); port < 0 || port > 65535 {
 			refuse("port", "%d is not a port", port)

@@ -27,6 +27,8 @@ var rosterTypes = []EntityType{
 				Description: "at a site, comma-separated HOST:PORT of one or more hubs. The addresses in the shared file replace these once one of them has worked"},
 			{Name: "hubKey", Type: String, Create: true,
 				Description: "at a site with a keyFile, the fingerprint of the hubs' key. The keys in the shared file replace it once one of them has worked"},
+			{Name: "joinedAt", Type: String, Create: true,
+				Description: "at a site, the time of the last qdrouterd --join. After any change of this text, the site uses hubs and hubKey again, even if the shared file had replaced them"},
 		},
 	},
 }

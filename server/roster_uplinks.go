@@ -28,7 +28,7 @@ type uplinkState struct {
 
 // provenFor returns the addresses and keys that a site with this roster section uses beside those of its text.
 func (u *uplinkState) provenFor(section *config.Entity) shared.ProvenHubs {
-	return u.proven.For(shared.Hubs{Addresses: section.HubAddresses(), Keys: section.HubKeys()})
+	return u.proven.For(shared.Hubs{Addresses: section.HubAddresses(), Keys: section.HubKeys()}, section.Str("joinedAt"))
 }
 
 // withProvenHubs returns a router's own configuration with a site's connectors to the hubs that have worked.

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/config"
 	"qdrouter/config/roster"
@@ -141,7 +142,8 @@ func (o *Options) checkID(own *config.Config) error {
 // edit returns text with the site's roster section, and with a router section that has its id and allows the mode edge.
 func (o *Options) edit(text string, own *config.Config, keyFile string) (string, error) {
 	sections := []configtext.Section{{Type: "roster", Attributes: []configtext.Attribute{
-		{Name: "keyFile", Value: keyFile}, {Name: "hubs", Value: o.Hubs}, {Name: "hubKey", Value: o.HubKey}}}}
+		{Name: "keyFile", Value: keyFile}, {Name: "hubs", Value: o.Hubs}, {Name: "hubKey", Value: o.HubKey},
+		{Name: "joinedAt", Value: time.Now().UTC().Format(time.RFC3339Nano)}}}} // makes a repeated --join take effect (CFG B50)
 	if router := own.Router(); !router.IsGiven("id") || (router.IsGiven("mode") && router.Str("mode") != "edge") {
 		attributes := []configtext.Attribute{{Name: "id", Value: o.ID}}
 		for _, a := range router.Type.AllAttributes() {

@@ -25,12 +25,14 @@ type ProvenHubs struct {
 	Hubs
 	// Joined has the values in the site's own file when it was given them.
 	Joined Hubs `json:"joined"`
+	// JoinedAt is the attribute of that name at that time, which each qdrouterd --join changes.
+	JoinedAt string `json:"joinedAt,omitempty"`
 }
 
 // For returns the proven hubs of a site whose own file has these values. New values replace all that was proven.
-func (p ProvenHubs) For(joined Hubs) ProvenHubs {
-	if !p.Joined.Equal(joined) {
-		return ProvenHubs{joined, joined}
+func (p ProvenHubs) For(joined Hubs, joinedAt string) ProvenHubs {
+	if !p.Joined.Equal(joined) || p.JoinedAt != joinedAt {
+		return ProvenHubs{joined, joined, joinedAt}
 	}
 	return p
 }

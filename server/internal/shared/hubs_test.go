@@ -16,9 +16,10 @@ func TestProvenHubs(t *testing.T) {
 		{hubs("wrong", "l"), hubs("a", "l"), hubs("a", "l")},
 		{hubs("b", "wrong"), hubs("b", "k"), hubs("b", "k")},
 	} {
-		got := ProvenHubs{}.For(joined).After(c.listed, c.worked)
+		got := ProvenHubs{}.For(joined, "1").After(c.listed, c.worked)
 		stored, err := DecodeProvenHubs(got.Encode())
-		if other := hubs("z", "k"); err != nil || !stored.For(joined).Equal(c.want) || !stored.For(other).Equal(other) {
+		if other := hubs("z", "k"); err != nil || !stored.For(joined, "1").Equal(c.want) ||
+			!stored.For(other, "1").Equal(other) || !stored.For(joined, "2").Equal(joined) {
 			t.Errorf("%v listed and %v worked: %v, error %v; want %v", c.listed, c.worked, stored, err, c.want)
 		}
 	}
@@ -26,8 +27,8 @@ func TestProvenHubs(t *testing.T) {
 
 // These files were written by release 0.6.0.
 func TestStoredFilesOfARosterOpen(t *testing.T) {
-	p, err := DecodeProvenHubs([]byte(`{"format":1,"addresses":["b:1"],"keys":["l"],"joined":{"addresses":["a:1"],"keys":["k"]}}` + "\n"))
-	if got := fmt.Sprint(p, err); got != "{{[b:1] [l]} {[a:1] [k]}} <nil>" {
+	p, err := DecodeProvenHubs([]byte(`{"format":1,"addresses":["b:1"],"keys":["l"],"joined":{"addresses":["a:1"],"keys":["k"]},"joinedAt":"t"}` + "\n"))
+	if got := fmt.Sprint(p, err); got != "{{[b:1] [l]} {[a:1] [k]} t} <nil>" {
 		t.Errorf("the proven hubs are %s", got)
 	}
 	const content = `# qdrouter shared configuration, format 2 serial 1799444562 digest 4012038c8d061d14bdd359d1c84fc2e8 name "network.conf"

@@ -2,10 +2,15 @@ package roster
 
 import (
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	. "qdrouter/tests/internal/testbed"
+	"qdrouter/tools/join"
 )
 
 // This file tests what an operator is told about a fleet, and that the advised remedies work.
@@ -44,4 +49,58 @@ func TestHubWithoutItsDiskTakesTheSectionOfAnUnlistedRouter(t *testing.T) {
 		Start(hub)
 		f.MustApply(hub, plainly, "warning: network.conf:8: queue routers: 'depot' selects no router that hub1 knows")
 	})
+}
+
+// rejoin runs qdrouterd --join with the first address of the fleet, and gives the site the resulting roster section.
+func rejoin(f *Fleet, site *Site) {
+	f.T.Helper()
+	path := filepath.Join(f.T.TempDir(), "site.conf")
+	_, address, _ := strings.Cut(f.Addresses[0], "=")
+	err := os.WriteFile(path, []byte("router { id: "+site.ID+" }\n"+site.Roster), 0o600)
+	if err == nil {
+		_, err = join.Site(join.Options{Path: path, Hubs: address, HubKey: f.Key}, io.Discard)
+	}
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	text, _ := os.ReadFile(path)
+	_, section, _ := strings.Cut(string(text), "\n")
+	site.ReplaceSection(site.Roster, section)
+	site.Roster = section
+}
+
+func TestRepeatedJoinTakesEffect(t *testing.T) {
+	for _, how := range []string{"restart", "reload"} {
+		Simulated(t, how, func(t *Simulation) {
+			f := NewFleet(t, 1)
+			hub, first, firstSections := f.Hubs[0], f.Addresses[0], slices.Clone(f.Hubs[0].Sections)
+			shop := f.StartWith("shop1")[0]
+			rejoin(f, shop)
+			shop.Reload()
+			f.Addresses[0] = fmt.Sprint("hub1=127.0.0.1:", t.FreePort())
+			f.MustApply(hub, withAll)
+			_, port, _ := strings.Cut(f.Addresses[0], ":")
+			_, firstPort, _ := strings.Cut(first, ":")
+			for i := range hub.Sections {
+				hub.Sections[i] = strings.Replace(hub.Sections[i], firstPort, port, 1)
+			}
+			hub.Process.Kill()
+			Start(hub)
+			shop.AwaitLog("The site now connects only to the hubs in the shared file")
+
+			hub.Process.Kill()
+			hub.Sections, f.Addresses[0] = firstSections, first
+			Start(hub)
+			time.Sleep(time.Minute) // a hub that restarts without its sites makes its clients wait
+			f.MustApply(hub, plainly, "Offline: shop1")
+			if rejoin(f, shop); how == "reload" {
+				shop.Reload()
+			} else {
+				shop.Process.Kill()
+				Start(shop.Router)
+			}
+			hub.AwaitUplinks("shop1", 1)
+			f.MustApply(hub, withAll)
+		})
+	}
 }
