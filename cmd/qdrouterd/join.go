@@ -26,8 +26,17 @@ func (c *command) runFleetCommand() int {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
 		return 1
 	}
+	if _, joins := c.fleetArgs["join"]; joins && hasContent(os.Stdout) {
+		result = "\n" + result // the file's last line may lack its line end
+	}
 	fmt.Println(result)
 	return 0
+}
+
+// hasContent reports whether f is a regular file that is not empty.
+func hasContent(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular() && info.Size() > 0
 }
 
 func (c *command) fleetResult() (string, error) {
