@@ -20,6 +20,9 @@ import (
 // ErrFailed says that the file is refused, not confirmed or not in force everywhere. The output has the reason.
 var ErrFailed = errors.New("the shared file is not in force")
 
+// ErrInterrupted says that the context has ended during the wait. The hub has the file, and its rollout continues.
+var ErrInterrupted = errors.New("the wait for the rollout was interrupted")
+
 // planPatience is the least time that a hub gets for a plan. A large roster takes longer than other requests.
 const planPatience = time.Minute
 
@@ -104,6 +107,9 @@ func (o *Options) await(ctx context.Context, open report.Open, address string, g
 		return err
 	}
 	err := report.AwaitRollout(ctx, open, address, gate, o.Report, out)
+	if err != nil && ctx.Err() != nil {
+		return ErrInterrupted
+	}
 	if errors.Is(err, report.ErrRolloutFailed) {
 		return ErrFailed
 	}

@@ -84,6 +84,10 @@ func (o *applyOptions) run(ctx context.Context, args []string, connection *cli.C
 	err = apply.Run(ctx, conn.Open, address, apply.Options{Path: args[0], Data: data, Serial: o.serial, DryRun: o.dryRun, All: o.all,
 		Confirm: func() (bool, error) { return o.confirm(ctx, s) }, Timeout: o.timeout.Duration(), Flush: s.Flush,
 		Report: report.Options{Now: time.Now, Concurrent: true}}, s.Out)
+	if errors.Is(err, apply.ErrInterrupted) { // the interrupt also ends a program that reads the output, such as tee
+		fmt.Fprintln(s.Err, "\nThe file is published, and its rollout continues. To follow it, run qdstat --rollout --wait, or this command again.")
+		return cli.ErrFound
+	}
 	if errors.Is(err, apply.ErrFailed) {
 		return cli.ErrFound
 	}
@@ -95,13 +99,10 @@ func (o *applyOptions) confirm(ctx context.Context, s cli.Streams) (bool, error)
 	if o.yes {
 		return true, nil
 	}
-	if s.Keys == nil {
+	if !s.InTerminal {
 		return false, errors.New("there is no terminal on which to confirm this plan: add --yes to apply it")
 	}
-	fmt.Fprint(s.Out, "Apply? Type yes: ")
-	if err := s.Flush(); err != nil {
-		return false, err
-	}
+	fmt.Fprint(s.Err, "Apply? Type yes: ")
 	answer := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(s.In).ReadString('\n')

@@ -1,6 +1,7 @@
 package roster
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -8,9 +9,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	. "qdrouter/tests/internal/testbed"
+	"qdrouter/tools/apply"
 	"qdrouter/tools/join"
+	"qdrouter/tools/report"
 )
 
 // This file tests what an operator is told about a fleet, and that the advised remedies work.
@@ -103,4 +107,24 @@ func TestRepeatedJoinTakesEffect(t *testing.T) {
 			f.MustApply(hub, withAll)
 		})
 	}
+}
+
+func TestRolloutContinuesAfterAnInterrupt(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 1)
+		f.StartWith()
+		shop := f.Join("shop1")
+		o := apply.Options{Path: "network.conf", Data: []byte(f.Text()), All: true, Timeout: time.Hour, Report: report.Options{Now: time.Now},
+			Confirm: func() (bool, error) { return true, nil }, Flush: func() error { return nil }}
+		err := t.Operate(f.Hubs[0], func(ctx context.Context, open report.Open) error {
+			ctx, interrupt := context.WithCancel(ctx)
+			time.AfterFunc(time.Minute, interrupt)
+			return apply.Run(ctx, open, "$management", o, io.Discard)
+		})
+		if err != apply.ErrInterrupted {
+			t.Errorf("error %v, want %v", err, apply.ErrInterrupted)
+		}
+		Start(shop.Router)
+		AwaitSerial(serialOf(f.Hubs[0]), shop.Router)
+	})
 }
