@@ -1,15 +1,18 @@
 package server
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"sync/atomic"
 
 	"qdrouter/config"
 	"qdrouter/config/roster"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/security"
@@ -59,7 +62,7 @@ func (s *Server) siteWithKey(key string) (*roster.Site, error) {
 	if site := s.Sites().SiteWithKey(key); site != nil {
 		return site, nil
 	}
-	return nil, fmt.Errorf("the roster has no site with the key %s", key)
+	return nil, fmt.Errorf(problem.UnlistedSite+"key %s", key)
 }
 
 // siteOf returns the site that a verified certificate logs in.
@@ -71,7 +74,20 @@ func (s *Server) siteOf(p *security.Profile, c *x509.Certificate) (*roster.Site,
 	if site := s.Sites().SiteWithUser(user); site != nil {
 		return site, nil
 	}
-	return nil, fmt.Errorf("the roster has no site with the user '%.200s', from the certificate of %.200s", user, certs.Shown(c))
+	return nil, fmt.Errorf(problem.UnlistedSite+"user '%.200s', from the certificate of %.200s", user, certs.Shown(c))
+}
+
+// unlistedLogin matches the key or the user in the errors of siteWithKey and siteOf.
+var unlistedLogin = regexp.MustCompile(problem.UnlistedSite + `(?:key (SHA256:[\w+/-]+)|user '(.+?)', from)`)
+
+// isRefusalOfListedSite reports whether an incident is the refusal of a login that the roster has admitted since.
+// A new site usually starts before its line is applied.
+func (s *Server) isRefusalOfListedSite(p problem.Problem) bool {
+	if p.Kind != problem.HandshakeFailed {
+		return false
+	}
+	m := unlistedLogin.FindStringSubmatch(p.Text)
+	return m != nil && cmp.Or(s.Sites().SiteWithKey(m[1]), s.Sites().SiteWithUser(m[2])) != nil
 }
 
 // admitOnlySites makes the roster's listener refuse the handshake of any other peer. A site's user is its

@@ -125,6 +125,7 @@ func New(cfg *config.Config, opts Options) (*Server, error) {
 		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
 	s.home = findHome(cfg, opts)
 	s.problems = problem.NewList(s.detectProblems)
+	s.problems.IsOver = s.isRefusalOfListedSite
 	s.issuers.byName = map[string]*issuer.Issuer{}
 	s.drain.requests = make(chan time.Duration, 1)
 	s.state.changed = make(chan struct{}, 1)

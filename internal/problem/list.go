@@ -31,6 +31,10 @@ const (
 // A List collects the current problems of one router. It is safe for concurrent use. A nil List is
 // always empty.
 type List struct {
+	// IsOver, if set before the first use, reports whether the cause of an incident has been corrected, so that the
+	// incident is not listed. It must not block.
+	IsOver func(Problem) bool
+
 	detect func(Raise)
 
 	reading  chan struct{} // locks detected, ended and took; a channel, as a detector may wait for other goroutines
@@ -104,7 +108,7 @@ func (l *List) Current() []Problem {
 	for kind := range l.incidents {
 		l.incidents[kind] = unexpired(l.incidents[kind], time.Now())
 		for _, p := range l.incidents[kind] {
-			if p.Count >= kind.Describe().Threshold {
+			if p.Count >= kind.Describe().Threshold && (l.IsOver == nil || !l.IsOver(p)) {
 				all = append(all, p)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -126,5 +127,21 @@ func TestRolloutContinuesAfterAnInterrupt(t *testing.T) {
 		}
 		Start(shop.Router)
 		AwaitSerial(serialOf(f.Hubs[0]), shop.Router)
+	})
+}
+
+func TestAdmissionEndsTheWarningAboutASite(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 1)
+		f.StartWith()
+		hub, shop, stranger := f.Hubs[0], f.Join("shop1"), f.Join("shop2")
+		delete(f.Entries, "shop2")
+		Start(shop.Router, stranger.Router)
+		shop.AwaitLog("lacks the line")
+		stranger.AwaitLog("lacks the line")
+		time.Sleep(time.Second)
+		t.ExpectReport(hub, "doctor", regexp.QuoteMeta(shop.Key), "^$")
+		f.MustApply(hub, withAll)
+		t.ExpectReport(hub, "doctor", regexp.QuoteMeta(stranger.Key), regexp.QuoteMeta(shop.Key))
 	})
 }
