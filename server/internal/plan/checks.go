@@ -11,6 +11,16 @@ import (
 
 // This file finds the edits about which a plan warns.
 
+// warnOfUnjoinedSites warns about the new entries whose routers have been following the file without one. The planner
+// cannot tell whether such a router has run --join in the last minutes.
+func (p *planner) warnOfUnjoinedSites() {
+	ids := slices.DeleteFunc(unique(p.network.Followers), func(id string) bool { return p.next.Roster().Site(id) == nil || p.old.Roster().Site(id) != nil })
+	if len(ids) > 0 {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("the file lists %s, which connected without the roster until now. A listed router that has not joined "+
+			"can be cut off, or refuse every file: unless you have done so, first upgrade it, run qdrouterd --join there, and restart it", p.name(ids)))
+	}
+}
+
 // warnOfLostTargets warns once for each written section whose forwardTo only the old text declares. It is not an error,
 // because a router's own file or an external broker may have the target.
 func (p *planner) warnOfLostTargets() {

@@ -86,6 +86,7 @@ func Between(old, next *config.SharedText, network Network) (*Plan, error) {
 	}
 	p.checkSelections()
 	p.warnOfLostTargets()
+	p.warnOfUnjoinedSites()
 	p.describe()
 	problems := slices.SortedFunc(maps.Keys(p.errs), func(a, b config.Problem) int { return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Text, b.Text)) })
 	var errs []error

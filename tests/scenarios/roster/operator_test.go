@@ -145,3 +145,29 @@ func TestAdmissionEndsTheWarningAboutASite(t *testing.T) {
 		t.ExpectReport(hub, "doctor", regexp.QuoteMeta(stranger.Key), regexp.QuoteMeta(shop.Key))
 	})
 }
+
+// The steps are those of "From vhost policy to a roster" in docs/reference/details/roster.md.
+func TestEdgeRouterBecomesASite(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 1)
+		hub, shop := f.Hubs[0], f.Join("shop1")
+		entry, joined := f.Entries["shop1"], slices.Clone(shop.Sections)
+		delete(f.Entries, "shop1")
+		shop.ReplaceSection(shop.Roster, "")
+		shop.Join(hub).Follow(hub)
+		f.Replace("forwardTo: sales; routers: shops", "forwardTo: sales; routers: shop*")
+		f.StartWith()
+		Start(shop.Router)
+		AwaitSerial(serialOf(hub), shop.Router)
+
+		f.Entries["shop1"] = entry
+		f.MustApply(hub, dryRun, "warning: the file lists shop1, which connected without the roster", "run qdrouterd --join there")
+		shop.Process.Kill()
+		shop.Sections = joined
+		Start(shop.Router)
+		shop.Publish("shop1.sales", "before the line")
+		f.MustApply(hub, withAll)
+		hub.ExpectQueued("sales", "before the line")
+		expectTrade(hub, shop)
+	})
+}
