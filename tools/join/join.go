@@ -125,13 +125,13 @@ func (o *Options) checkID(own *config.Config) error {
 		o.ID = cmp.Or(o.ID, router.Str("id"))
 	}
 	switch {
+	case router.Str("mode") == "interior":
+		return fmt.Errorf("%s belongs to an interior router, and a site is an edge router: name another file with --config", o.Path)
 	case o.ID == "":
 		return errors.New("--join needs --id, the name of the new site")
 	case router.IsGiven("id") && router.Str("id") != o.ID:
 		return fmt.Errorf("%s belongs to the router %s, and not to %s. If this disk is a copy, delete that file, its key and its stored messages, and join again",
 			o.Path, router.Str("id"), o.ID)
-	case router.Str("mode") == "interior":
-		return fmt.Errorf("%s belongs to an interior router, and a site is an edge router: name another file with --config", o.Path)
 	}
 	if err := roster.CheckName(o.ID); err != nil {
 		return fmt.Errorf("--id: %w", err)

@@ -26,6 +26,7 @@ func TestJoin(t *testing.T) {
 		"the site's earlier file":  {"router { id: shop1; mode: edge } # mine\n", "# mine", ""},
 		"another site's disk":      {"router { id: shop2 }\n", "", "belongs to the router shop2"},
 		"a hub's file":             {"router { mode: interior }\n", "", "interior router"},
+		"a hub's file with an id":  {"router { id: hub1 }\nroster { keyFile: k }\n", "", "name another file with --config"},
 		"a site with vhost policy": {"router { id: shop1; mode: edge }\nconnector { host: h; role: edge }\n", "", "remove the connectors"},
 		"an invalid file":          {"router { bad: 1 }\n", "", "unknown attribute"},
 	} {
