@@ -1,8 +1,10 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -32,7 +34,7 @@ func (l *loader) checkAgainstRoster(t *SharedText) {
 	for _, site := range r.Sites() {
 		for _, s := range t.SectionsAt(site.Name) {
 			if name := hostedName(s, site.Name); name != "" && r.Owner(name) != site {
-				refuse(s, "", "the site %s cannot have '%s', because a site's names start with its id and a dot: write ${router}.%[2]s", site.Name, s.Subject)
+				refuse(s, "", "the site %s cannot have '%s', because a site's names start with its id and a dot: write %s", site.Name, s.Subject, suggestedSiteName(s))
 			}
 			if to := address.Plain(At(site.Name, s.text("forwardTo"))); to != "" && !site.Group.MaySend(site.Name, to) {
 				refuse(s, "forwardTo", "the site %s may not send to '%s': add that address to sends of the siteGroup %s", site.Name, to, site.Group.Name)
@@ -40,6 +42,18 @@ func (l *loader) checkAgainstRoster(t *SharedText) {
 		}
 	}
 	l.warnOfBlockingFeeds(t, r)
+}
+
+// idInName matches a variable for a router's id, with one separator beside it.
+var idInName = regexp.MustCompile(`\$\{(router|site)\}[._/-]?|[._/-]\$\{(router|site)\}`)
+
+// suggestedSiteName returns a name that a site may have, in place of that of a section.
+func suggestedSiteName(s *SharedSection) string {
+	name := "${router}." + cmp.Or(idInName.ReplaceAllString(s.Written, ""), "NAME")
+	if s.Site != "" {
+		name += ", without forEach"
+	}
+	return name
 }
 
 // hostedName returns the name that a section makes the router with this id host for the network, or "".

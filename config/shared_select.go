@@ -102,7 +102,8 @@ func (l *loader) sharedEntities(file string, s *SharedSection, id string, faulty
 	for _, one := range translated {
 		if typeBySection(one.name) != nil && !slices.Contains(sharedSectionNames, one.name) && (one.name != "vhost" || s.roster == nil) {
 			l.addSyntaxErrors(file, &syntaxError{line: s.line, section: s.name,
-				text: "this section belongs in a router's own file; a shared file may have only " + strings.Join(sharedSectionNames, ", ")})
+				text: "this section belongs in a router's own file; a shared file may have only " + strings.Join(sharedSectionNames, ", ") +
+					" and version, and in a roster hubs, siteGroup, site and vhost"})
 			return nil, ""
 		}
 	}
