@@ -51,6 +51,7 @@ type connector struct {
 	uplink      bool   // connects this edge router to an interior router
 	toRouter    bool   // has role inter-router or edge
 	toBroker    bool   // has role route-container
+	ofRoster    bool   // a site's roster section implies it
 	required    bool   // the router is not ready without it
 	nextID      func() uint64
 	dial        dialFunc
@@ -284,6 +285,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 		uplink:      o.Role == router.RoleEdge && s.mode() == router.Edge,
 		toRouter:    o.Role.OfRouters(),
 		toBroker:    o.Role == router.RoleRouteContainer,
+		ofRoster:    e.IsOfRoster(),
 		required:    e.Bool("required"),
 		nextID:      s.router.NextConnectionID,
 		noteFailure: s.router.NoteFailure,

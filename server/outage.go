@@ -107,6 +107,8 @@ func (c *connector) detectProblems(router string, hasUplink bool, raise problem.
 		router, peer, c.hostPort, c.name, cmp.Or(why, "it has not answered yet")).From(since)
 	if strings.Contains(why, release.UpgradeStep) {
 		down.Remedy = problem.UpgradeRemedy
+	} else if c.ofRoster {
+		down.Remedy = problem.UplinkRemedy(why)
 	}
 	raise(down)
 }

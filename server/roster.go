@@ -55,7 +55,7 @@ func (s *Server) checkHubKey(key, own string) error {
 	if listed := s.roster.hubKeys.Load(); (listed != nil && slices.Contains(*listed, key)) || (key == own && s.roster.isHub.Load()) {
 		return nil
 	}
-	return fmt.Errorf("the key %s is not a key of the hubs", key)
+	return fmt.Errorf("the key %s"+problem.WrongHubKey, key)
 }
 
 func (s *Server) siteWithKey(key string) (*roster.Site, error) {

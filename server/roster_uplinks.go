@@ -12,6 +12,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/security/routerkey"
 	"qdrouter/server/internal/shared"
@@ -160,5 +161,5 @@ func (s *Server) explainRefusedKey(err error) error {
 	if p == nil || err == nil || !strings.Contains(err.Error(), "tls: bad certificate") { // crypto/tls exports no type for an alert over TCP
 		return err
 	}
-	return fmt.Errorf("the hub's shared file lacks the line: site { name: %s; key: %s; group: ... }", s.cfg.Router().Str("id"), routerkey.Fingerprint(p.Certificate()))
+	return fmt.Errorf(problem.MissingSiteLine+"site { name: %s; key: %s; group: ... }", s.cfg.Router().Str("id"), routerkey.Fingerprint(p.Certificate()))
 }

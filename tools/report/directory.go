@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -180,5 +181,18 @@ func (n *snapshot) stepForOffline(s *routerState, b row) step {
 	if standby := n.standbyFor(b.text("name")); standby != nil {
 		return standby.promoteStep()
 	}
+	if next, isCutOff := s.uplinkStep(); isCutOff {
+		return next
+	}
 	return s.forgetStep(b.text("name"))
+}
+
+// uplinkStep returns the remedy for an edge router whose uplinks are all down. To such a router, every other broker seems offline.
+func (s *routerState) uplinkStep() (next step, isCutOff bool) {
+	for i, p := range s.problems {
+		if p.Kind == problem.ConnectorDown && p.Severity == problem.Critical && s.connectors.find("name", p.Subject).text("role") == "edge" {
+			return s.stepFor(&s.problems[i]), true
+		}
+	}
+	return step{}, false
 }

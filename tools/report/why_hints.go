@@ -27,6 +27,9 @@ func (d *diagnosis) addHint() {
 	if s, fault := d.net.brokenConnection(); r.awaited != "" && s != nil && !d.net.includes(r.awaited[:max(strings.LastIndex(r.awaited, ":"), 0)]) {
 		r.cause = strings.TrimSpace(r.cause + " " + fault)
 		r.next = s.targetOption().qdstat("--failures").advising(problem.ConnectorDown.Describe().Remedy)
+		if next, isCutOff := s.uplinkStep(); isCutOff {
+			r.next = next
+		}
 	}
 	lacksSender := r.code == codeNoSender || (r.mayBeOver && len(d.queues) == 0 && !d.hasLink("in"))
 	if !lacksSender && r.code != codeNoConsumer && r.code != codeNoSubscription {

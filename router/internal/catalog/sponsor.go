@@ -9,6 +9,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/incident"
 	"qdrouter/router/internal/succession"
@@ -73,6 +74,8 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 			reason = address.ErrTooLong.Error()
 		case sponsor != "" && named && !key.Template && isBareWildcard(rec.Name):
 			reason, name = "a restricted edge router may host a wildcard only with its template", rec.Name
+		case rights != nil && rights.IsHub != nil && !who.MayHost(rec):
+			reason, name = fmt.Sprintf("%s, and case matters: '%s.'", problem.SiteNameRule, id), rec.Name
 		case !who.MayHost(rec):
 			reason, name = "an edge router may host only queues that are among the sources and the targets, or else the hostedAddresses, of "+rights.Group, rec.Name
 			if key.Template {

@@ -55,6 +55,7 @@ var obscureReasons = []struct{ part, meaning, remedy string }{
 	// OpenSSL does not encrypt its alert, as TLS 1.3 requires.
 	{"SSL Failure: local error: tls: bad record MAC", "; the client has probably refused the router's certificate", chainRemedy},
 	{release.UpgradeStep, "", problem.UpgradeRemedy},
+	{problem.UnlistedSite, "", "if the site is yours and is not retired, add its line to the shared file, and run qdmanage apply"},
 	{"wrong password", "", "if the client is yours, correct its settings, or the users file of this router"},
 	{problem.UnknownTokenKey, "",
 		"if the provider has a new signing key, update the jwksFile of the tokenIssuer, or check its jwksUrl; otherwise correct the client's token"},
@@ -74,6 +75,9 @@ func explain(p *problem.Problem, reason string) {
 // with the error condition. It returns "" where the address or the policy may be at fault, as the
 // remedy of the kind assumes.
 func RemedyFor(reason string) string {
+	if strings.HasPrefix(reason, problem.SiteNameRule) {
+		return "rename it at the site, or give it waypoint: no if only the site's own clients use it"
+	}
 	switch condition, _, _ := strings.Cut(reason, ": "); amqp.Symbol(condition) {
 	case amqp.ErrCondDecodeError:
 		return "correct the client's encoding: a message must consist of AMQP 1.0 sections"

@@ -171,3 +171,36 @@ func TestEdgeRouterBecomesASite(t *testing.T) {
 		expectTrade(hub, shop)
 	})
 }
+
+func TestDoctorNamesTheRemedyOfASite(t *testing.T) {
+	const misleading = "connector's host|forget|hostedAddresses"
+	Simulated(t, "a wrong key of the hubs", func(t *Simulation) {
+		f := NewFleet(t, 1)
+		f.StartWith()
+		_, f.Key = t.NewKey()
+		shop := f.Join("shop1")
+		Start(shop.Router)
+		time.Sleep(time.Minute)
+		t.ExpectReport(shop.Router, "doctor", "repeat qdrouterd --join with it as --hub-key", misleading)
+	})
+	Simulated(t, "a retired site", func(t *Simulation) {
+		f := NewFleet(t, 1)
+		hub, shop := f.Hubs[0], f.StartWith("shop1")[0]
+		expectTrade(hub, shop)
+		delete(f.Entries, "shop1")
+		f.MustApply(hub, plainly, "RETIRES")
+		shop.Publish("shop1.sales", "stays")
+		time.Sleep(2 * time.Minute)
+		t.ExpectReport(shop.Router, "doctor", "unless the site is retired, add its line", misleading)
+		t.ExpectReport(hub, "doctor", "is not retired, add its line", misleading)
+	})
+	Simulated(t, "a queue outside the site's names", func(t *Simulation) {
+		f := NewFleet(t, 1)
+		shop := f.Join("shop1")
+		shop.Sections = append(shop.Sections, "queue { name: Shop1.jobs }\n")
+		Start(shop.Router)
+		f.StartWith()
+		time.Sleep(10 * time.Second)
+		t.ExpectReport(f.Hubs[0], "doctor", `(?s)Shop1.jobs.* must start with its id and a dot, and case matters: 'shop1\.'.*rename it`, misleading)
+	})
+}
