@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 	"qdrouter/tools/apply"
 	"qdrouter/tools/join"
@@ -202,5 +203,28 @@ func TestDoctorNamesTheRemedyOfASite(t *testing.T) {
 		f.StartWith()
 		time.Sleep(10 * time.Second)
 		t.ExpectReport(f.Hubs[0], "doctor", `(?s)Shop1.jobs.* must start with its id and a dot, and case matters: 'shop1\.'.*rename it`, misleading)
+	})
+}
+
+func TestUserIDOfASitesClient(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 1)
+		hub, shop := f.Hubs[0], f.StartWith("shop1")[0]
+		hub.Connect(t).Receiver("stock").AcceptAll()
+		send := func(address, want string) {
+			m := client.Text("request")
+			m.Properties.UserID = []byte("till")
+			if got := shop.Connect(t).Sender(client.Named, address).Send(m).Outcome(); !strings.Contains(got.String(), want) {
+				t.Errorf("a message to %s has the outcome %v, want %s", address, got, want)
+			}
+		}
+		send("stock", "rejected")
+		for _, queue := range []string{"shop1.sales", "sales"} {
+			send(queue, "accepted")
+			hub.ExpectQueued("sales", "request")
+		}
+		f.Replace("sends: sales, stock", "sends: sales, stock; allowUserIdProxy: yes")
+		f.MustApply(hub, withAll)
+		send("stock", "accepted")
 	})
 }
