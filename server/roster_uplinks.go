@@ -12,6 +12,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/security/routerkey"
 	"qdrouter/server/internal/shared"
@@ -28,7 +29,7 @@ type uplinkState struct {
 
 // provenFor returns the addresses and keys that a site with this roster section uses beside those of its text.
 func (u *uplinkState) provenFor(section *config.Entity) shared.ProvenHubs {
-	return u.proven.For(shared.Hubs{Addresses: section.HubAddresses(), Keys: section.HubKeys()})
+	return u.proven.For(shared.Hubs{Addresses: section.HubAddresses(), Keys: section.HubKeys()}, section.Str("joinedAt"))
 }
 
 // withProvenHubs returns a router's own configuration with a site's connectors to the hubs that have worked.
@@ -160,5 +161,5 @@ func (s *Server) explainRefusedKey(err error) error {
 	if p == nil || err == nil || !strings.Contains(err.Error(), "tls: bad certificate") { // crypto/tls exports no type for an alert over TCP
 		return err
 	}
-	return fmt.Errorf("the hub's shared file lacks the line: site { name: %s; key: %s; group: ... }", s.cfg.Router().Str("id"), routerkey.Fingerprint(p.Certificate()))
+	return fmt.Errorf(problem.MissingSiteLine+"site { name: %s; key: %s; group: ... }", s.cfg.Router().Str("id"), routerkey.Fingerprint(p.Certificate()))
 }
