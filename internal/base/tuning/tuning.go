@@ -5,8 +5,8 @@ package tuning
 // millisecond. A broker reads the value when it is opened. It must be at least 2.
 var WorkQuantum = 500
 
-// ForceCollections lets an idle router force a garbage collection to return memory. A process with many routers on a simulated
-// clock turns it off, because each collection covers all of them.
+// ForceCollections lets an idle router force a garbage collection to return memory. A process with many routers, such as a
+// simulation or a benchmark, turns it off, because each collection covers all of them.
 var ForceCollections = true
 
 // Preallocate lets stores reserve disk space. Simulations turn it off: their files are in memory, where reserving and freeing the

@@ -14,6 +14,8 @@ import (
 	"runtime/debug"
 	"slices"
 	"time"
+
+	"qdrouter/internal/base/tuning"
 )
 
 var (
@@ -62,6 +64,7 @@ func median(times []time.Duration) time.Duration {
 func main() {
 	flag.Parse()
 	debug.SetMemoryLimit(12 << 30)
+	tuning.ForceCollections = false // each site would collect the heap of all sites, and stall them until their uplinks time out
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
