@@ -126,7 +126,7 @@ var routerTypes = []EntityType{
 			{Name: "sharedError", Type: String, Wire: "string", Nullable: true, New: true,
 				Description: "why the router has refused a newer shared file, has none, may have missed one, or has not applied one of its sections. Null if all is well"},
 			{Name: "sharedFailedSerial", Type: Integer, Wire: "ulong", Nullable: true, New: true,
-				Description: "serial of the shared file that the router has refused, or of which a section has failed. Null if there is none, also while a section only waits"},
+				Description: "serial of the shared file that the router has refused, of which a section has failed, or of which it cannot write its copy. Null if there is none, also while a section only waits"},
 			{Name: "sharedDigest", Type: String, Wire: "string", Nullable: true, New: true,
 				Description: "checksum of the shared file that the router has applied, or at an edge router of its excerpt. Null while it has none"},
 			{Name: "usersFile", Type: Path, Create: true, New: true,

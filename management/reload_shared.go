@@ -166,6 +166,9 @@ func (a *Agent) compareTexts(broker string, stored *config.SharedText) {
 // has another. failed is the serial of a text that the router has refused, or of which a section needs an operator.
 func (a *Agent) sharedReport() (r SharedReport, failed int64) {
 	r = a.server.SharedReport()
+	if r.LacksCopy && r.Refused == 0 { // only an operator can cure that, so a gate must not wait
+		return r, r.Serial
+	}
 	r.Fault = cmp.Or(r.Fault, a.describeIdleBroker())
 	var first *finding
 	a.visitFindings(sharedStallLimit, func(f *finding) {

@@ -42,6 +42,7 @@ type SharedReport struct {
 	Serial       int64  // of the text in force, or 0
 	Digest       string // of that text
 	Refused      int64  // the serial of a newer text that the router has refused, or 0
+	LacksCopy    bool   // the router has failed to write its copy of the text in force
 	Fault        string // why the router may lack the newest text, or ""
 }
 

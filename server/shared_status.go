@@ -88,7 +88,7 @@ func (s *Server) SharedReport() (r management.SharedReport) {
 	v := x.version()
 	r.IsConfigured, r.Serial, r.Digest = x.configured, v.Serial, v.Digest
 	if x.follower != nil {
-		r.Refused = x.follower.Refusal().Serial
+		r.Refused, r.LacksCopy = x.follower.Refusal().Serial, !x.copyFailedAt.IsZero()
 	}
 	return r
 }

@@ -44,7 +44,7 @@ type rolloutEntry struct {
 	fault  string // the router's sharedError, or why it was not reached
 
 	digest                 string
-	failedSerial           int64 // of a text that the router has refused, or of which a section has failed; 0 = none
+	failedSerial           int64 // the router's sharedFailedSerial; 0 = none
 	isOffline, isForbidden bool  // why the router was not reached
 }
 

@@ -1,6 +1,7 @@
 package shared
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"qdrouter/internal/problem"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
+	"qdrouter/tools/report"
 )
 
 // This file has the scenarios in which a shared text meets stored messages.
@@ -376,6 +378,13 @@ func TestCopyIsWrittenAgainAfterAFailure(t *testing.T) {
 		}
 		hub.PublishShared(2, news, sales)
 		awaitProblem(shop, problem.SharedConfiguration, "lacks serial 2")
+		var out strings.Builder
+		err := t.Operate(hub, func(ctx context.Context, open report.Open) error {
+			return report.AwaitRollout(ctx, open, "$management", report.Gate{Serial: 2, Timeout: time.Minute}, report.Options{Now: time.Now}, &out)
+		})
+		if text := out.String(); err != report.ErrRolloutFailed || !strings.Contains(text, "lacks serial 2") || strings.Contains(text, "The wait has ended") {
+			t.Errorf("the gate returns %v, and prints\n%s\nwant a failure that names the copy, without a wait", err, text)
+		}
 		if err := os.RemoveAll(obstacle); err != nil {
 			t.Fatal(err)
 		}
