@@ -192,7 +192,7 @@ func (n *node) deferService(k *core) {
 // are unknown.
 func (n *node) storeFailed(k *core) bool { return k.storeErr != nil && n.q.Definition.Durable }
 
-func (n *node) isEmpty() bool { return n.q.Stats().Count == 0 }
+func (n *node) isEmpty() bool { return n.q.IsEmpty() }
 
 // isClientSubscription reports whether n is a subscription that clients reach through its topic.
 func (n *node) isClientSubscription() bool {

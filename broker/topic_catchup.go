@@ -28,6 +28,8 @@ type catchUpState struct {
 // have no retained values.
 func (t *topic) firstPosition(k *core, s *queue.Subscription) *queue.CatchUp {
 	switch {
+	case t.retained.values == nil && k.topics.retaining.IsEmpty(): // before s is read, because every idle forwarder asks at each tick
+		return nil
 	case s.Retained:
 		return nil
 	case s.Wildcard && !k.topics.retaining.IsEmpty():
