@@ -267,10 +267,12 @@ func withoutReplaced(sections []*SharedSection, id string) []*SharedSection {
 		return sections
 	}
 	rank := func(s *SharedSection) int { return 2*btoi(s.Site == "") + btoi(slices.Contains(s.routers, id)) }
-	best := make(map[string]int, len(sections))
+	lowest := rank(slices.MinFunc(sections, func(a, b *SharedSection) int { return rank(a) - rank(b) }))
+	best := map[string]int{} // by key, without the lowest rank, which replaces nothing and may have thousands of sections
 	for _, s := range sections {
-		key := s.Key(id)
-		best[key] = max(best[key], rank(s))
+		if r := rank(s); r > lowest {
+			best[s.Key(id)] = max(best[s.Key(id)], r)
+		}
 	}
-	return slices.DeleteFunc(sections, func(s *SharedSection) bool { return rank(s) < best[s.Key(id)] })
+	return slices.DeleteFunc(sections, func(s *SharedSection) bool { return len(best) > 0 && rank(s) < best[s.Key(id)] })
 }
