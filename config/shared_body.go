@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -215,6 +216,11 @@ func (s *SharedSection) Attributes() (names []string) {
 
 // Value returns an attribute as text, or "". It may contain ${router}.
 func (s *SharedSection) Value(attribute string) string { return s.text(attribute) }
+
+// IsWrittenLike reports whether two sections have the same attributes and values, in the same order.
+func (s *SharedSection) IsWrittenLike(other *SharedSection) bool {
+	return slices.EqualFunc(s.attrs, other.attrs, func(a, b attr) bool { return a.name == b.name && reflect.DeepEqual(a.value, b.value) })
+}
 
 // At returns a text of a shared section with a router's id in place of ${router}.
 func At(id, text string) string { return strings.ReplaceAll(text, "${"+routerVariable+"}", id) }

@@ -245,7 +245,7 @@ func (p *planner) compareSections(id string) (changes bool) {
 		key := s.Key(id)
 		if was := before[key]; was == nil {
 			note("adds", s, "")
-		} else if detail := difference(valuesOf(was), valuesOf(s)); detail != "" {
+		} else if detail := sectionDifference(was, s); detail != "" {
 			note("changes", s, detail)
 		}
 		delete(before, key)
@@ -260,6 +260,14 @@ func (p *planner) compareSections(id string) (changes bool) {
 		p.checkDrain(id, s)
 	}
 	return changes
+}
+
+// sectionDifference describes how the attributes of two sections differ, or returns "".
+func sectionDifference(was, is *config.SharedSection) string {
+	if was.IsWrittenLike(is) { // as nearly all of a large roster's are
+		return ""
+	}
+	return difference(valuesOf(was), valuesOf(is))
 }
 
 // valuesOf returns a section's attributes.
