@@ -33,6 +33,7 @@ type sharedExchange struct {
 	subscribed bool // since the router first had a sharedConfiguration section
 	stored     sharedCopy
 	adopted    *config.SharedText // the last text that was taken from a store
+	proposed   *checkedText       // the last valid proposal, because qdmanage apply sends the file for the plan and again to apply it
 	fromFile   *config.SharedText // the last text that was accepted from the router's file; written with mu too
 
 	mu           sync.Mutex // guards the fields below

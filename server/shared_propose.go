@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -136,26 +137,44 @@ func (s *Server) checkTakesProposals() error {
 	return nil
 }
 
-// checkProposal parses and validates the text of a proposal. The result has no serial yet.
+// checkProposal parses and validates the text of a proposal. The result has no serial yet. The caller holds s.reloading.
 func (s *Server) checkProposal(q management.SharedProposal) (_ *config.SharedText, warnings []string, err error) {
-	t, err := config.ParseNumbered(q.Name, q.Data, 1, nil)
+	checked := s.shared.proposed
+	if checked == nil || checked.text.Name != q.Name || !bytes.Equal(checked.text.Data, q.Data) {
+		if checked, err = checkText(q.Name, q.Data); err != nil {
+			return nil, nil, err
+		}
+		s.shared.proposed = checked
+	}
+	if fault := s.hubFault(checked.text); fault != "" {
+		return nil, nil, &config.Problem{File: q.Name, Text: fault}
+	}
+	return checked.text, checked.warnings, nil
+}
+
+// A checkedText is a valid file without a serial. It depends only on the file's name and content.
+type checkedText struct {
+	text     *config.SharedText
+	warnings []string
+}
+
+func checkText(name string, data []byte) (*checkedText, error) {
+	t, err := config.ParseNumbered(name, data, 1, nil)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if t.HasVersion() {
-		return nil, nil, &config.Problem{File: q.Name, Section: "version", Text: "remove this section, because the hub numbers the file; to choose the serial, use --serial"}
+		return nil, &config.Problem{File: name, Section: "version", Text: "remove this section, because the hub numbers the file; to choose the serial, use --serial"}
 	}
 	found, err := t.Check()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	if fault := s.hubFault(t); fault != "" {
-		return nil, nil, &config.Problem{File: q.Name, Text: fault}
-	}
+	checked := &checkedText{text: t}
 	for _, w := range found {
-		warnings = append(warnings, w.String())
+		checked.warnings = append(checked.warnings, w.String())
 	}
-	return t, warnings, nil
+	return checked, nil
 }
 
 // nextSerial returns the serial for a hub's next text: chosen, unless that is 0, or else the Unix time. A hub that has lost
