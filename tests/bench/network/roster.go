@@ -65,7 +65,7 @@ func measureApply() {
 	moved := r.uplinks.during(func() {
 		for range rosterRuns {
 			r.queueLimit++
-			times = append(times, r.apply(fmt.Sprintf("%d of %[1]d affected sites", sites), "--yes", "--all"))
+			times = append(times, r.apply(fmt.Sprintf("%d of %[1]d sites", sites), "--yes", "--all"))
 			r.awaitQuiet()
 		}
 	})
