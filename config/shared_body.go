@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -240,6 +241,11 @@ func (s *SharedSection) Attributes() (names []string) {
 // Value returns an attribute as text, or "". It may contain ${router}.
 func (s *SharedSection) Value(attribute string) string { return s.text(attribute) }
 
+// IsWrittenLike reports whether two sections have the same attributes and values, in the same order.
+func (s *SharedSection) IsWrittenLike(other *SharedSection) bool {
+	return slices.EqualFunc(s.attrs, other.attrs, func(a, b attr) bool { return a.name == b.name && reflect.DeepEqual(a.value, b.value) })
+}
+
 // At returns a text of a shared section with a router's id in place of ${router}.
 func At(id, text string) string { return strings.ReplaceAll(text, "${"+routerVariable+"}", id) }
 
@@ -297,10 +303,12 @@ func withoutReplaced(sections []*SharedSection, id string) []*SharedSection {
 		return sections
 	}
 	rank := func(s *SharedSection) int { return 2*btoi(s.Site == "") + btoi(slices.Contains(s.routers, id)) }
-	best := make(map[string]int, len(sections))
+	lowest := rank(slices.MinFunc(sections, func(a, b *SharedSection) int { return rank(a) - rank(b) }))
+	best := map[string]int{} // by key, without the lowest rank, which replaces nothing and may have thousands of sections
 	for _, s := range sections {
-		key := s.Key(id)
-		best[key] = max(best[key], rank(s))
+		if r := rank(s); r > lowest {
+			best[s.Key(id)] = max(best[s.Key(id)], r)
+		}
 	}
-	return slices.DeleteFunc(sections, func(s *SharedSection) bool { return rank(s) < best[s.Key(id)] })
+	return slices.DeleteFunc(sections, func(s *SharedSection) bool { return len(best) > 0 && rank(s) < best[s.Key(id)] })
 }

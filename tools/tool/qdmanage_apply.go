@@ -85,7 +85,7 @@ func (o *applyOptions) run(ctx context.Context, args []string, connection *cli.C
 		Confirm: func() (bool, error) { return o.confirm(ctx, s) }, Timeout: o.timeout.Duration(), Flush: s.Flush,
 		Report: report.Options{Now: time.Now, Concurrent: true}}, s.Out)
 	if errors.Is(err, apply.ErrInterrupted) { // the interrupt also ends a program that reads the output, such as tee
-		fmt.Fprintln(s.Err, "\nThe file is published, and its rollout continues. To follow it, run qdstat --rollout --wait, or this command again.")
+		fmt.Fprintln(s.Err, "\nThe file is published, and its rollout continues. To follow it, run this command again.")
 		return cli.ErrFound
 	}
 	if errors.Is(err, apply.ErrFailed) {
