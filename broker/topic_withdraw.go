@@ -52,7 +52,7 @@ func (n *node) expireValue(k *core, seq queue.Seq, m *queue.Message) (isHandled 
 // hasCopiedExpiry reports whether the forwarder n has had a copy of the retained value m that ends in time: either
 // in n, or by its ttl at the target.
 func (n *node) hasCopiedExpiry(m *queue.Message) bool {
-	return n.subscription.forwardsValues() && n.q.Definition.CatchUp == nil && m.Expires-m.Arrived <= math.MaxUint32
+	return n.q.Definition.CatchUp == nil && m.Expires-m.Arrived <= math.MaxUint32
 }
 
 // mayHideNewerValue reports whether n has or forwards retained values, of which one may have a successor that
@@ -87,11 +87,10 @@ func (b *Broker) purgeValues(name string, values *node, s Selection, most int) (
 	})
 }
 
-// valueForwarders returns the subscriptions that forward the topic's retained values. They include the wildcard
-// subscriptions whose own settings lack retain.
+// valueForwarders returns the subscriptions that forward the topic's retained values.
 func (t *topic) valueForwarders(k *core) (found []*node) {
 	for n := range k.forwarders {
-		if s := n.subscription; s != nil && n.q.Definition.Forward.To != "" && n.role == queue.Live && t.node != nil && t.reaches(k, s) {
+		if s := n.subscription; s.forwardsValues() && t.node != nil && t.reaches(k, s) {
 			found = append(found, n)
 		}
 	}

@@ -89,7 +89,6 @@ func TestForwardedValueEndsWithTheRetainedOne(t *testing.T) {
 	}{
 		"only the template has a TTL": {ttl, nil, 1},
 		"only the topic has a TTL":    {nil, ttl, 0},
-		"the template lacks retain":   {Attributes{"retain": false}, ttl, 0},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			centre := Interior(t, "centre", StoreSection(t), retaining("topic", "all"))
