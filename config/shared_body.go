@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"qdrouter/config/roster"
 )
@@ -31,6 +32,10 @@ type sharedBody struct {
 
 	byWord  map[string][]*SharedSection // by the ids and groups in their routers
 	general []*SharedSection            // the sections without routers, or with a * there
+
+	// The values of forwardTo, sorted and without repetitions. Only an excerpt needs them.
+	targets     []string
+	findTargets sync.Once
 
 	// The faults of the text that concern every router.
 	problems []*Problem

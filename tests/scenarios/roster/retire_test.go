@@ -2,6 +2,7 @@ package roster
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -127,5 +128,40 @@ func TestNewLeaderRunsTheRemovalsThatItsStoreHasMissed(t *testing.T) {
 		leader.AwaitAbsence("subscription", "prices::shop2")
 		leader.AwaitAbsence("queue", "empty")
 		leader.ExpectQueued("backlog", "kept")
+	})
+}
+
+// A topic that a forwardTo feeds keeps its last subscription, or it would drop what the source has accepted (MG 9.3).
+func TestFedTopicKeepsItsLastSubscription(t *testing.T) {
+	for _, topic := range []string{"topic { name: ${router}.prices", "topicTemplate { prefix: ${router}.prices"} {
+		Simulated(t, "at a site, with a "+strings.Fields(topic)[0], func(t *Simulation) {
+			f := NewFleet(t, 1)
+			f.Replace("queue { name: ${router}.prices", topic)
+			f.Sections = append(f.Sections, "subscription { name: ${router}.prices::X; routers: shops }")
+			shop := f.StartWith("shop1")[0]
+			f.Sections = f.Sections[:len(f.Sections)-1]
+			f.ExpectFailedApply(f.Hubs[0], briefly, "a forwardTo feeds the topic")
+			f.Hubs[0].Publish("prices", "tea")
+			shop.ExpectQueued("shop1.prices::X", "tea")
+		})
+	}
+	Simulated(t, "at a new leader", func(t *Simulation) {
+		f := NewFleet(t, 3)
+		f.Replace("sends: sales", "sends: events, sales")
+		f.Sections = append(f.Sections, "topic { name: events; routers: hubs }", "subscription { name: events::X; routers: hubs }", "subscription { name: prices::X; routers: hubs }")
+		shop := f.StartWith("shop1")[0]
+		shop.AddSection("queue { name: shop1.events; forwardTo: events }\n")
+		KillAndWait(f.Hubs[1])
+		KillAndWait(f.Hubs[2])
+		f.Sections = f.Sections[:len(f.Sections)-2]
+		f.ExpectFailedApply(f.Hubs[0], briefly, "Published")
+		Start(f.Hubs[1], f.Hubs[2])
+		shop.Publish("shop1.events", "a")
+		leader := (&Cluster{T: t, Members: f.Hubs}).AwaitLeader()
+		leader.Agent(t).Await("subscription", "events::X", Attributes{"msgDepth": 1})
+		f.Sections = append(f.Sections, "# the next change")
+		f.MustApply(leader, briefly, "would fail at "+leader.ID+": broker/events::X")
+		leader.AwaitAbsence("subscription", "prices::X")
+		leader.ExpectQueued("events::X", "a")
 	})
 }
