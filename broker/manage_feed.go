@@ -6,6 +6,7 @@ import "qdrouter/address"
 type TopicFeed struct {
 	Sources     []string // the names of this broker's queues and subscriptions that forward to the topic
 	IsFedByLink bool     // a queue of another router has a link to the topic now
+	IsEarly     bool     // the broker has only just opened, so such a link may not have attached yet
 	Durable     []string // the names of the topic's durable subscriptions
 }
 
@@ -22,6 +23,7 @@ func (b *Broker) FeedOf(topic string) (feed TopicFeed) {
 	if n == nil || n.topic == nil {
 		return feed
 	}
+	feed.IsEarly = k.since(0) < patience
 	for _, l := range n.senders {
 		feed.IsFedByLink = feed.IsFedByLink || (l.forward != nil && l.forward.isRemote)
 	}

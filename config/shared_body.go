@@ -33,8 +33,8 @@ type sharedBody struct {
 	byWord  map[string][]*SharedSection // by the ids and groups in their routers
 	general []*SharedSection            // the sections without routers, or with a * there
 
-	// The values of forwardTo, sorted and without repetitions. Only an excerpt needs them.
-	targets     []string
+	// The values of forwardTo, which [SharedText.Feeds] collects at its first call.
+	targets     map[string]bool
 	findTargets sync.Once
 
 	// The faults of the text that concern every router.

@@ -3,8 +3,6 @@ package config
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
-	"strings"
 
 	"qdrouter/address"
 	"qdrouter/config/roster"
@@ -23,12 +21,11 @@ func (t *SharedText) Excerpt(id string) []byte {
 	if b.roster.Site(id) != nil {
 		text = appendSection([]byte("["), b.hubs.name, b.hubs.values())
 	}
-	sections := t.SectionsAt(id)
-	for i, topic := range b.fedTopics(id, sections) { // NameHosts.ForwardsTo needs these, and no edge router applies them
-		values := map[string]any{"name": fmt.Sprint("feed-", i), "forwardTo": topic, attrRouters: roster.HubGroup}
-		text = appendSection(append(text, ",\n"...), "queue", values)
-	}
-	for _, s := range sections {
+	for i, s := range t.SectionsAt(id) {
+		if s.Kind() == "topic" && t.Feeds(At(id, s.Subject)) { // a stand-in for NameHosts.ForwardsTo, which no edge router applies
+			feed := map[string]any{"name": fmt.Sprint("qd.excerpt.feed-", i), "forwardTo": s.Subject, attrRouters: roster.HubGroup}
+			text = appendSection(append(text, ",\n"...), "queue", feed)
+		}
 		values := s.values()
 		values[attrRouters] = "*"
 		text = appendSection(append(text, ",\n"...), s.name, values)
@@ -36,31 +33,16 @@ func (t *SharedText) Excerpt(id string) []byte {
 	return append(text, "]\n"...)
 }
 
-// fedTopics returns the topics of a router to which a section forwards, with ${router} left in place. The router must keep
-// their last subscriptions. If it has a topic template, all targets among its own names count.
-func (b *sharedBody) fedTopics(id string, sections []*SharedSection) (topics []string) {
+// Feeds reports whether the forwardTo of a section has exactly this name.
+func (t *SharedText) Feeds(name string) bool {
+	b := t.parsed()
 	b.findTargets.Do(func() {
+		b.targets = map[string]bool{}
 		for _, s := range b.sections {
-			b.targets = append(b.targets, address.Plain(s.text("forwardTo")))
+			b.targets[address.Plain(s.text("forwardTo"))] = true
 		}
-		slices.Sort(b.targets)
-		b.targets = slices.Compact(b.targets)
 	})
-	for _, s := range sections {
-		switch s.Kind() {
-		case "topic":
-			if _, isFed := slices.BinarySearch(b.targets, address.Plain(At(id, s.Subject))); isFed {
-				topics = append(topics, s.Subject)
-			}
-		case "topicTemplate":
-			i, _ := slices.BinarySearch(b.targets, id+".")
-			for ; i < len(b.targets) && strings.HasPrefix(b.targets[i], id+"."); i++ {
-				topics = append(topics, "${"+routerVariable+"}"+b.targets[i][len(id):])
-			}
-		}
-	}
-	slices.Sort(topics)
-	return slices.Compact(topics)
+	return b.targets[address.Plain(name)]
 }
 
 func appendSection(text []byte, name string, values map[string]any) []byte {

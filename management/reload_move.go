@@ -67,9 +67,6 @@ func (a *Agent) resumeMoves(name string, plan *sections.Plan, leftovers []*queue
 			a.awaitRemoval(rm, verdict{isMoving: true, keptFor: fmt.Errorf("it is moving to %s", strings.Join(rm.awaited[rm.before.Str("name")], ", "))})
 		case !rm.isConfirmed && !rm.wasShared:
 			return
-		case !rm.isConfirmed && rm.kind.Name == "subscription": // checkFeed would see no forwarder, because none has attached yet
-			a.listChange(rm.change, fmt.Sprintf("%s: its section was removed while the broker was not in service, so it is kept until the next change. To delete it now, run %s",
-				rm.key, a.suggest("delete", rm.kind.Name, rm.key)), finding{ofShared: true})
 		case a.remove(&Reload{}, rm):
 			note = plan.NoteRemoved
 		}

@@ -34,6 +34,8 @@ type removal struct {
 	isConfirmed bool
 	// wasShared is true if the section was in a shared text, although before is rebuilt from the store.
 	wasShared bool
+	// isOfRoster is true if the broker's shared text has a roster.
+	isOfRoster bool
 }
 
 // parts returns the changes of a removal, with the topic last.
@@ -90,7 +92,7 @@ func (a *Agent) groupRemovals(file *config.Config, changes []change) map[*config
 		if _, isRead := hosts[text]; !isRead {
 			hosts[text] = text.NameHosts()
 		}
-		rm.names = hosts[text]
+		rm.names, rm.isOfRoster = hosts[text], text.Roster() != nil
 		if routers := rm.names.Of(name); len(routers) > 0 && !isInFile {
 			rm.awaited[name] = routers
 		}
@@ -197,11 +199,18 @@ func (a *Agent) checkFeed(rm *removal, ahead forecast) error {
 			isFed = slices.ContainsFunc(b.FeedOf(topic).Sources, func(name string) bool { return !ahead.changed[e.Str("name")+"/"+name] })
 		}
 	}
-	if !isFed {
-		return nil
+	switch {
+	case isFed:
+		return fmt.Errorf("a forwardTo feeds the topic %q, which would have no durable subscription", topic)
+	case feed.IsEarly && rm.isOfRoster:
+		return errFeedUnknown
 	}
-	return fmt.Errorf("a forwardTo feeds the topic %q, which would have no durable subscription", topic)
+	return nil
 }
+
+// errFeedUnknown keeps a topic's last subscription while forwarders may still be reconnecting. With a roster, a text
+// often arrives in that time, because a hub or site fetches it at its start.
+var errFeedUnknown = errors.New("the broker has only just opened, and cannot know yet whether a forwardTo feeds the topic")
 
 // describeKept says why a removal waits, and which command deletes the entity at once.
 func (a *Agent) describeKept(rm *removal, v verdict) string {
@@ -239,7 +248,7 @@ func (a *Agent) awaitRemoval(rm *removal, v verdict) {
 
 // waits reports whether a removal that must be kept completes without an operator.
 func (rm *removal) waits(v verdict) bool {
-	return v.isMoving || rm.isConfirmed || rm.kind.Name == "queue"
+	return v.isMoving || rm.isConfirmed || rm.kind.Name == "queue" || v.keptFor == errFeedUnknown
 }
 
 // reportRemoval adds a verdict to the result of a reload or dry run. A kept queue is pending, because it is

@@ -260,6 +260,7 @@ func (p *planner) compareSections(id string) (changes bool) {
 		note("REMOVES", s, "")
 		p.left[s.Kind()+" "+s.Written] = true
 		p.checkDrain(id, s)
+		p.checkFeed(id, s)
 	}
 	return changes
 }

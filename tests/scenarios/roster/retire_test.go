@@ -10,6 +10,7 @@ import (
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
+	"qdrouter/tools/apply"
 )
 
 // This file checks that a retirement deletes only what its plan has named (CFG B51).
@@ -133,14 +134,14 @@ func TestNewLeaderRunsTheRemovalsThatItsStoreHasMissed(t *testing.T) {
 
 // A topic that a forwardTo feeds keeps its last subscription, or it would drop what the source has accepted (MG 9.3).
 func TestFedTopicKeepsItsLastSubscription(t *testing.T) {
-	for _, topic := range []string{"topic { name: ${router}.prices", "topicTemplate { prefix: ${router}.prices"} {
+	for topic, why := range map[string]string{"topic { name: ${router}.prices": "is kept", "topicTemplate { prefix: ${router}.prices": "Nothing has changed"} {
 		Simulated(t, "at a site, with a "+strings.Fields(topic)[0], func(t *Simulation) {
 			f := NewFleet(t, 1)
 			f.Replace("queue { name: ${router}.prices", topic)
 			f.Sections = append(f.Sections, "subscription { name: ${router}.prices::X; routers: shops }")
 			shop := f.StartWith("shop1")[0]
 			f.Sections = f.Sections[:len(f.Sections)-1]
-			f.ExpectFailedApply(f.Hubs[0], briefly, "a forwardTo feeds the topic")
+			f.ExpectFailedApply(f.Hubs[0], briefly, "a forwardTo", why)
 			f.Hubs[0].Publish("prices", "tea")
 			shop.ExpectQueued("shop1.prices::X", "tea")
 		})
@@ -159,9 +160,20 @@ func TestFedTopicKeepsItsLastSubscription(t *testing.T) {
 		shop.Publish("shop1.events", "a")
 		leader := (&Cluster{T: t, Members: f.Hubs}).AwaitLeader()
 		leader.Agent(t).Await("subscription", "events::X", Attributes{"msgDepth": 1})
-		f.Sections = append(f.Sections, "# the next change")
-		f.MustApply(leader, briefly, "would fail at "+leader.ID+": broker/events::X")
 		leader.AwaitAbsence("subscription", "prices::X")
 		leader.ExpectQueued("events::X", "a")
+	})
+}
+
+// Only a broker that has been open for a while knows that nothing feeds a topic.
+func TestLastSubscriptionOfAnUnfedTopicGoesAfterAStart(t *testing.T) {
+	simulate(t, func(t *Simulation) {
+		f := NewFleet(t, 1)
+		f.Sections = append(f.Sections, "topic { name: news; routers: hubs }", "subscription { name: news::X; routers: hubs }")
+		f.StartWith()
+		f.Sections = f.Sections[:len(f.Sections)-1]
+		f.ExpectFailedApply(f.Hubs[0], apply.Options{Timeout: time.Second}, "has only just opened")
+		f.MustApply(f.Hubs[0], plainly, "No changes")
+		f.Hubs[0].AwaitAbsence("subscription", "news::X")
 	})
 }

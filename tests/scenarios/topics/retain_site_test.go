@@ -103,6 +103,19 @@ func TestForwardedValueEndsWithTheRetainedOne(t *testing.T) {
 	}
 }
 
+func TestWildcardWithoutRetainForwardsNoExpiry(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		centre := Interior(t, "centre", StoreSection(t), QueueSection("archive"))
+		one := Edge(t, "one", StoreSection(t), Section("topicTemplate", Attributes{"prefix": "one"}), retaining("topic", "one.seen", Attributes{"defaultTtl": 60_000}),
+			Forwarding("subscription", "one.*::up", "archive")).Join(centre)
+		Start(centre, one)
+		quote(one, "one.seen", "a1")
+		time.Sleep(3 * time.Minute)
+		centre.Agent(t).Await("queue", "archive", Attributes{"msgTotalEnqueues": 1})
+	})
+}
+
 // A new defaultTtl applies only to later publishes, so new subscribers and sites still get the earlier value.
 func TestValueThatIsOlderThanANewTTL(t *testing.T) {
 	t.Parallel()
