@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -65,20 +66,23 @@ func (p *planner) checkSelections() {
 	}
 }
 
-// checkFeed refuses the removal of a router's last subscription to a topic that a forwardTo feeds, unless the router has a
-// section for the topic. Only then does its excerpt show the feed, so that it keeps the subscription by itself.
+// checkFeed refuses the removal of a router's last subscription to a topic that a forwardTo feeds, if the topic may outlive it
+// without a section. Only the section of a topic makes the router's excerpt show the feed, so that it keeps the subscription by itself.
 func (p *planner) checkFeed(id string, removed *config.SharedSection) {
 	r, topic := p.next.Roster(), config.At(id, topicOf(removed))
-	if r == nil || r.IsHub(id) || topic == "" || !p.next.Feeds(topic) {
+	if r == nil || r.IsHub(id) || p.old.Roster().IsHub(id) || topic == "" || !p.next.Feeds(topic) { // a hub has the whole text
 		return
 	}
+	declares := func(s *config.SharedSection) bool { return holdsMessages(s) && config.At(id, s.Subject) == topic }
+	hasTemplate := false
 	for _, s := range p.next.SectionsAt(id) {
-		if config.At(id, topicOf(s)) == topic || (s.Kind() == "topic" && config.At(id, s.Subject) == topic) {
+		if config.At(id, topicOf(s)) == topic || declares(s) {
 			return
 		}
+		hasTemplate = hasTemplate || s.Kind() == "topicTemplate"
 	}
-	if !slices.ContainsFunc(p.old.SectionsAt(id), func(s *config.SharedSection) bool { return s.Kind() == "topic" && config.At(id, s.Subject) == topic }) {
-		p.errs[config.Problem{File: p.next.Name, Text: fmt.Sprintf("the file removes the subscription %s, but a forwardTo still feeds its topic, which could then drop "+
-			"the messages: remove the forwardTo too, or declare the topic in this file", removed.Written)}] = true
+	if hasTemplate || !slices.ContainsFunc(p.old.SectionsAt(id), declares) {
+		p.errs[config.Problem{File: p.next.Name, Text: fmt.Sprintf("the subscription %s leaves %s, but a forwardTo still feeds its topic, which could then drop "+
+			"the messages: remove the forwardTo too, or declare the topic in this file", removed.Written, cmp.Or(r.GroupOf(id), id))}] = true
 	}
 }

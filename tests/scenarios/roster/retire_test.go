@@ -177,3 +177,23 @@ func TestLastSubscriptionOfAnUnfedTopicGoesAfterAStart(t *testing.T) {
 		f.Hubs[0].AwaitAbsence("subscription", "news::X")
 	})
 }
+
+func TestPlanOfAFedTopicWithATemplate(t *testing.T) {
+	Simulated(t, "a site loses the topic's section too", func(t *Simulation) {
+		f := NewFleet(t, 1)
+		f.Replace("queue { name: ${router}.prices", "topicTemplate { prefix: ${router}.prices")
+		f.Sections = append(f.Sections, "topic { name: ${router}.prices; routers: shops }", "subscription { name: ${router}.prices::X; routers: shops }")
+		f.StartWith("shop1")
+		f.Sections = f.Sections[:len(f.Sections)-2]
+		f.ExpectFailedApply(f.Hubs[0], dryRun, "${router}.prices::X leaves shops, but a forwardTo still feeds its topic")
+	})
+	Simulated(t, "a hub leaves the roster", func(t *Simulation) {
+		f := NewFleet(t, 2)
+		f.Replace("sends: sales", "sends: events, sales")
+		f.Sections = append(f.Sections, "topicTemplate { prefix: events; routers: hubs }", "subscription { name: events::X; routers: hubs }",
+			"queue { name: ${router}.events; forwardTo: events; routers: shops }")
+		f.StartWith("shop1")
+		f.Addresses = f.Addresses[:1]
+		f.MustApply(f.Hubs[0], dryRun, "REMOVES  subscription events::X at hub2")
+	})
+}
