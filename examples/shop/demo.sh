@@ -74,7 +74,8 @@ for shop in shop1 shop2 shop3; do at "$shop" send "$shop.sales" "first sale of $
 at hub1 receive sales --count 3
 
 say "shop1 loses its uplinks, and continues to sell"
-for hub in $(grep '^hubs' network.conf | grep -o '127[0-9.:]*'); do at shop1 delete --type connector --name "roster.to.$hub"; done
+hubs=$(grep '^hubs' network.conf | grep -o '127[0-9.:]*')
+for hub in $hubs; do at shop1 delete --type connector --name "roster.to.$hub"; done
 at shop1 send shop1.sales "sale 2" "sale 3" "sale 4"
 until_true 30 why
 why
