@@ -2,6 +2,7 @@ package resumption
 
 import (
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
@@ -86,6 +87,27 @@ func TestCommitWhoseAnswerIsLost(t *testing.T) {
 			host.Connect(t).Receiver("q").ExpectOnly(want...)
 		})
 	}
+	Simulated(t, "a full queue refused it just before an orderly restart", func(t *Simulation) {
+		host := Interior(t, "A", StoreSection(t), QueueSection("q"), Section("queue", Attributes{"name": "small", "maxCount": 1, "lastValueKey": "k"}))
+		access := Interior(t, "B").Join(host)
+		Start(host, access)
+		x := prepareCommit(t, access)
+		small := x.producer.Session.Sender(Named, "small")
+		for key := range 2 {
+			m := Durable("value")
+			m.ApplicationProperties = amqp.Map{{Key: "k", Value: key}}
+			x.Post(small, m)
+		}
+		reset := t.LoseTraffic(host, access)
+		commit := x.start()
+		time.Sleep(time.Second)
+		host.Process.Terminate(t)
+		reset()
+		Start(host)
+		if got := commit.Outcome(); !got.RejectedWith(CondRollback) {
+			t.Errorf("commit: outcome %v, want rejected with %s", got, CondRollback)
+		}
+	})
 	Simulated(t, "the broker crashed", func(t *Simulation) {
 		host, access := single(t)
 		prepareCommit(t, access).Commit()
