@@ -142,6 +142,19 @@ func newPatternSet(items []string) *itemSet {
 	return l
 }
 
+// Within returns the list of the network-wide addresses that l allows a tenant of a space. ok is false for a list of
+// patterns, which cannot tell that space from one whose name continues with a dot.
+func (l *List) Within(s Space) (_ *List, ok bool) {
+	if l == nil {
+		return nil, true
+	}
+	items := make([]string, len(l.items))
+	for i, item := range l.items {
+		items[i] = s.Full(Plain(item))
+	}
+	return NewList(items), !l.patterns
+}
+
 // Allows reports whether a user may use an address, given as it was written and as it was parsed. Both must match. The name decides what
 // the address reaches in the network, and a link route passes the written form on to a broker that may read it differently.
 func (l *List) Allows(written string, name Name, user string) bool {

@@ -44,7 +44,7 @@ func (t *tenantCheck) warn(e *Entity, attribute, format string, args ...any) *Pr
 
 func (t *tenantCheck) checkListener(e *Entity) {
 	name, role := e.Str("policyVhost"), e.Str("role")
-	multiTenant := e.Bool("multiTenant") && role != "inter-router" && role != "edge"
+	multiTenant := e.Bool("multiTenant") && role != "inter-router"
 	switch {
 	case name != "" && t.vhosts != nil && role != "inter-router":
 		t.checkPolicyVhost(e, name, multiTenant)

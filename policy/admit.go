@@ -27,6 +27,7 @@ func (p *Policy) Admit(o *router.Opening) router.Admission {
 	default:
 		a = p.admitServer(o)
 	}
+	a = confineToTenant(o, a)
 	was := p.standingOf(o)
 	a.Review = func() (string, *router.Rights) {
 		p.mu.Lock()

@@ -22,6 +22,7 @@ func (p *Policy) SetRoster(r *roster.Roster) {
 	defer p.mu.Unlock()
 	p.roster.Store(r)
 	for _, g := range made.groups {
+		g.rights.AnswersRequests = true
 		g.rights.IsHub = func(id string) bool { return p.roster.Load().IsHub(id) }
 	}
 	p.sites.rules = made

@@ -134,6 +134,8 @@ func (l listenerSummary) manage() string {
 		return "no site"
 	case e.Str("role") == "broker", !servesAMQP(e):
 		return "no client"
+	case l.policy == nil && e.Str("role") == "edge" && e.Bool("multiTenant"):
+		return "no site"
 	case l.policy == nil && e.IsForRouters():
 		return "every router that connects"
 	case l.policy == nil && slices.Contains(e.Managers(), "*"):
@@ -144,7 +146,7 @@ func (l listenerSummary) manage() string {
 		who = append(who, describeUsers(users))
 	}
 	who = append(who, l.managingGroups()...)
-	if e.Bool("multiTenant") {
+	if e.Bool("multiTenant") && !e.IsForRouters() {
 		who = append(who, "a tenant that may use its whole address space, within that space")
 	}
 	if e.TrustsOwnAccount() && l.canManageAs(sasl.AnonymousUser) {

@@ -61,7 +61,7 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 		warn(e.Str("saslUsername") == "", "saslPassword", "without saslUsername")
 		return warnings
 	}
-	warn(betweenRouters && e.Bool("multiTenant"), "multiTenant", onRole)
+	warn(role == "inter-router" && e.Bool("multiTenant"), "multiTenant", onRole)
 	warn(role != "normal" && e.Bool("uniqueClientIds"), "uniqueClientIds", onRole)
 	warn(role == "inter-router" && e.Bool("console"), "console", "on a listener of role inter-router: no user can log in")
 	warn(true, "broker", "on a listener of role "+role+": it needs role broker")

@@ -38,7 +38,7 @@ func (who Principal) CheckRosterID(id string, isListed bool) *amqp.Error {
 // mayAnswer reports whether a site may send to a name because it is a generated reply address. A site learns
 // such a name only from a request, because it is random.
 func (r *Rights) mayAnswer(name address.Name) bool {
-	return r.isOfSite() && (isDynamicSource(name) || queuelink.IsTemporary(name.String()))
+	return r.AnswersRequests && (isDynamicSource(name) || queuelink.IsTemporary(name.String()))
 }
 
 // mayAskForSharedFile reports whether a name is the address at which one of a site's hubs serves the shared file.
