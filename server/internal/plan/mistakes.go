@@ -79,7 +79,8 @@ func (p *planner) checkFeed(id string, removed *config.SharedSection) {
 		if config.At(id, topicOf(s)) == topic || declares(s) {
 			return
 		}
-		hasTemplate = hasTemplate || s.Kind() == "topicTemplate"
+		prefix := strings.TrimRight(config.At(id, s.Value("prefix")), "./") // empty for a pattern, which may match
+		hasTemplate = hasTemplate || (s.Kind() == "topicTemplate" && strings.HasPrefix(topic, prefix))
 	}
 	if hasTemplate || !slices.ContainsFunc(p.old.SectionsAt(id), declares) {
 		p.errs[config.Problem{File: p.next.Name, Text: fmt.Sprintf("the subscription %s leaves %s, but a forwardTo still feeds its topic, which could then drop "+

@@ -187,6 +187,14 @@ func TestPlanOfAFedTopicWithATemplate(t *testing.T) {
 		f.Sections = f.Sections[:len(f.Sections)-2]
 		f.ExpectFailedApply(f.Hubs[0], dryRun, "${router}.prices::X leaves shops, but a forwardTo still feeds its topic")
 	})
+	Simulated(t, "the template is for other names", func(t *Simulation) {
+		f := NewFleet(t, 1)
+		f.Replace("queue { name: ${router}.prices", "topicTemplate { prefix: ${router}.alarms")
+		f.Sections = append(f.Sections, "topic { name: ${router}.prices; routers: shops }", "subscription { name: ${router}.prices::X; routers: shops }")
+		f.StartWith("shop1")
+		f.Sections = f.Sections[:len(f.Sections)-2]
+		f.MustApply(f.Hubs[0], dryRun, "no longer declares 'shop1.prices'")
+	})
 	Simulated(t, "a hub leaves the roster", func(t *Simulation) {
 		f := NewFleet(t, 2)
 		f.Replace("sends: sales", "sends: events, sales")
