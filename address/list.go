@@ -142,17 +142,17 @@ func newPatternSet(items []string) *itemSet {
 	return l
 }
 
-// Within returns the list of the network-wide addresses that l allows a tenant of a space. ok is false for a list of
-// patterns, which cannot tell that space from one whose name continues with a dot.
-func (l *List) Within(s Space) (_ *List, ok bool) {
-	if l == nil {
-		return nil, true
+// Narrowed returns a list with these addresses in place of the item for all addresses. A list of patterns loses its other
+// items too. If l lacks that item, the result is l, and ok is false.
+func (l *List) Narrowed(to ...string) (_ *List, ok bool) {
+	switch {
+	case l == nil:
+	case l.patterns && slices.Contains(l.items, "#"):
+		return NewList(to), true
+	case !l.patterns && slices.Contains(l.items, "*"):
+		return NewList(append(slices.DeleteFunc(slices.Clone(l.items), func(item string) bool { return item == "*" }), to...)), true
 	}
-	items := make([]string, len(l.items))
-	for i, item := range l.items {
-		items[i] = s.Full(Plain(item))
-	}
-	return NewList(items), !l.patterns
+	return l, false
 }
 
 // Allows reports whether a user may use an address, given as it was written and as it was parsed. Both must match. The name decides what

@@ -8,11 +8,12 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router"
 )
 
-// This file confines an edge router that connects to a listener with multiTenant to its tenant's address space
-// (CFG U2a). Its connection carries full addresses, so it gets restricted rights in place of a space.
+// At a listener with multiTenant, "all addresses" means the tenant's space for an edge router too (CFG U2a). Its
+// connection carries full addresses, so this file gives it restricted rights in place of a space.
 
 // confineToTenant returns the admission of such an edge router, given that of a peer at any other listener.
 func confineToTenant(o *router.Opening, a router.Admission) router.Admission {
@@ -27,28 +28,24 @@ func confineToTenant(o *router.Opening, a router.Admission) router.Admission {
 	return a
 }
 
-// tenantRights returns the rights of a tenant's edge router. given are those of the tenant's clients, or nil without a policy.
+// tenantRights returns the rights of a tenant's edge router. given are those of its group, or nil without a policy.
 func tenantRights(given *router.Rights, tenant string) (*router.Rights, error) {
 	space, err := address.NewSpace(tenant)
 	if err != nil || space == "" {
 		return given, cmp.Or(err, errors.New("it has named no tenant: set policyVhost in the listener"))
 	}
-	all := address.NewList([]string{"*"})
+	all, own := address.NewList([]string{"*"}), space.Full("*")
 	r := router.Rights{Group: fmt.Sprintf("the tenant '%s'", tenant), Sources: all, Targets: all,
 		DynamicSource: true, AnonymousSender: true, UserIDProxy: true, WaypointLinks: true, FallbackLinks: true}
 	if given != nil {
 		r = *given
 	}
-	r.AnswersRequests = r.Targets.HasBareWildcard()
-	if !r.ManagementScope.Set { // the default of a tenant's client is its space, which management cannot tell for an edge router
+	var receivedAll bool
+	r.Sources, receivedAll = r.Sources.Narrowed(own, queuelink.AnyTopic)
+	r.Targets, r.AnswersRequests = r.Targets.Narrowed(own)
+	r.Hosted, _ = r.Hosted.Narrowed(own)
+	if (receivedAll || r.AnswersRequests) && !r.ManagementScope.Set { // the default would be the network, whose managers learn every name
 		r.ManagementScope = amqp.Some(access.None)
-	}
-	for _, list := range []**address.List{&r.Sources, &r.Targets, &r.Hosted} {
-		within, ok := (*list).Within(space)
-		if !ok {
-			return given, errors.New("its group needs sources and targets, and not patterns")
-		}
-		*list = within
 	}
 	return &r, nil
 }

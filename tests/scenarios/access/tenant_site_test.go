@@ -11,13 +11,19 @@ import (
 // CFG U2a: a site at a tenant's listener uses that tenant's space, and neither reaches nor learns any other name.
 func TestSiteOfATenant(t *testing.T) {
 	t.Parallel()
+	under := func(rights string) []string {
+		return []string{Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("$default", AnyAddress+`, "managementScope": "network"`), RouterVhost("acme", rights)}
+	}
 	for name, policy := range map[string][]string{
-		"without a policy": nil,
-		"with all rights":  {Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("$default", AnyAddress+`, "managementScope": "network"`), RouterVhost("acme", `"sources": "*", "targets": "*"`)},
+		"without a policy":      nil,
+		"with all addresses":    under(`"sources": "*", "targets": "*"`),
+		"with tenant's changes": under(`"sources": "*", "targets": "*", "allowManagementChanges": true`),
+		"with all patterns":     under(`"sourcePattern": "#", "targetPattern": "#"`),
+		"with full addresses":   under(`"sources": "acme/*, $subscription", "targets": "acme/*, _topo/*", "managementScope": "none"`),
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			hasReceived := overhear(t, "E")
-			hub := Interior(t, "H", append(policy, StoreSection(t), QueueSection("acme/sales"), QueueSection("payroll"), QueueSection("acme.eu/secret"), QueueSection("secret"))...)
+			hub := Interior(t, "H", append(policy, StoreSection(t), QueueSection("acme/sales"), TopicSection("acme/news"), QueueSection("payroll"), QueueSection("acme.eu/secret"), QueueSection("secret"))...)
 			site := Edge(t, "E", StoreSection(t), QueueSection("acme/in"), Forwarding("queue", "acme/out", "acme/sales"))
 			site.ConnectTo(hub.Listen(Attributes{"role": "edge", "multiTenant": "yes", "policyVhost": "acme"}))
 			Start(hub, site)
@@ -31,6 +37,11 @@ func TestSiteOfATenant(t *testing.T) {
 			s.Sender(Anonymous, replies.Address).Put(Text("reply"))
 			replies.Expect("reply")
 
+			subscriber := DialAs(t, site.Clients, "app").Session()
+			subscriber.Receiver("acme/news", DurableSubscriber("d")).ExpectAttached()
+			subscriber.Conn.Close()
+			DialAs(t, site.Clients, "app").Session().Unsubscribe("d")
+
 			hub.Publish("payroll", "salary")
 			s.Sender(Named, "payroll").ExpectNoCredit()
 			s.RequestReceiver("payroll").AcceptAll()
@@ -41,15 +52,4 @@ func TestSiteOfATenant(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestSiteOfATenantWithPatternsIsRefused(t *testing.T) {
-	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		hub := Interior(t, "H", Section("policy", Attributes{"enableVhostPolicy": "yes"}), RouterVhost("acme", `"sourcePattern": "#", "targetPattern": "#"`))
-		site := Edge(t, "E")
-		site.ConnectTo(hub.Listen(Attributes{"role": "edge", "multiTenant": "yes", "policyVhost": "acme"}))
-		Start(hub, site)
-		site.AwaitLog("its group needs sources and targets, and not patterns")
-	})
 }
