@@ -142,15 +142,15 @@ func newPatternSet(items []string) *itemSet {
 	return l
 }
 
-// Narrowed returns a list with these addresses in place of the item for all addresses. A list of patterns loses its other
+// Narrowed returns a list with the item to in place of the item for all addresses. A list of patterns loses its other
 // items too. If l lacks that item, the result is l, and ok is false.
-func (l *List) Narrowed(to ...string) (_ *List, ok bool) {
+func (l *List) Narrowed(to string) (_ *List, ok bool) {
 	switch {
 	case l == nil:
 	case l.patterns && slices.Contains(l.items, "#"):
-		return NewList(to), true
+		return NewList([]string{to}), true
 	case !l.patterns && slices.Contains(l.items, "*"):
-		return NewList(append(slices.DeleteFunc(slices.Clone(l.items), func(item string) bool { return item == "*" }), to...)), true
+		return NewList(append(slices.DeleteFunc(slices.Clone(l.items), func(item string) bool { return item == "*" }), to)), true
 	}
 	return l, false
 }

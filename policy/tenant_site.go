@@ -8,7 +8,6 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
-	"qdrouter/internal/queuelink"
 	"qdrouter/router"
 )
 
@@ -36,12 +35,12 @@ func tenantRights(given *router.Rights, tenant string) (*router.Rights, error) {
 	}
 	all, own := address.NewList([]string{"*"}), space.Full("*")
 	r := router.Rights{Group: fmt.Sprintf("the tenant '%s'", tenant), Sources: all, Targets: all,
-		DynamicSource: true, AnonymousSender: true, UserIDProxy: true, WaypointLinks: true, FallbackLinks: true}
+		DynamicSource: true, AnonymousSender: true, UserIDProxy: true, WaypointLinks: true, FallbackLinks: true, DynamicLinkRoutes: true}
 	if given != nil {
 		r = *given
 	}
 	var receivedAll bool
-	r.Sources, receivedAll = r.Sources.Narrowed(own, queuelink.AnyTopic)
+	r.Sources, receivedAll = r.Sources.Narrowed(own)
 	r.Targets, r.AnswersRequests = r.Targets.Narrowed(own)
 	r.Hosted, _ = r.Hosted.Narrowed(own)
 	if (receivedAll || r.AnswersRequests) && !r.ManagementScope.Set { // the default would be the network, whose managers learn every name

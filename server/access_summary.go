@@ -153,6 +153,8 @@ func (l listenerSummary) manage() string {
 		who = append(who, ownAccountText)
 	}
 	switch {
+	case len(who) > 0 && e.Str("role") == "edge" && e.Bool("multiTenant"):
+		return strings.Join(who, "; ") + "; but no site whose group has all addresses and lacks a managementScope"
 	case l.policy != nil:
 		return cmp.Or(strings.Join(who, "; "), "no client: that needs a group with managementScope, allowDynamicSource and $management among its targets")
 	case len(who) == 0:

@@ -19,11 +19,11 @@ func TestSiteOfATenant(t *testing.T) {
 		"with all addresses":    under(`"sources": "*", "targets": "*"`),
 		"with tenant's changes": under(`"sources": "*", "targets": "*", "allowManagementChanges": true`),
 		"with all patterns":     under(`"sourcePattern": "#", "targetPattern": "#"`),
-		"with full addresses":   under(`"sources": "acme/*, $subscription", "targets": "acme/*, _topo/*", "managementScope": "none"`),
+		"with full addresses":   under(`"sources": "acme/*", "targets": "acme/*, _topo/*", "managementScope": "none"`),
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			hasReceived := overhear(t, "E")
-			hub := Interior(t, "H", append(policy, StoreSection(t), QueueSection("acme/sales"), TopicSection("acme/news"), QueueSection("payroll"), QueueSection("acme.eu/secret"), QueueSection("secret"))...)
+			hub := Interior(t, "H", append(policy, StoreSection(t), QueueSection("acme/sales"), QueueSection("payroll"), QueueSection("acme.eu/secret"), QueueSection("secret"))...)
 			site := Edge(t, "E", StoreSection(t), QueueSection("acme/in"), Forwarding("queue", "acme/out", "acme/sales"))
 			site.ConnectTo(hub.Listen(Attributes{"role": "edge", "multiTenant": "yes", "policyVhost": "acme"}))
 			Start(hub, site)
@@ -36,11 +36,6 @@ func TestSiteOfATenant(t *testing.T) {
 			replies.AcceptAll()
 			s.Sender(Anonymous, replies.Address).Put(Text("reply"))
 			replies.Expect("reply")
-
-			subscriber := DialAs(t, site.Clients, "app").Session()
-			subscriber.Receiver("acme/news", DurableSubscriber("d")).ExpectAttached()
-			subscriber.Conn.Close()
-			DialAs(t, site.Clients, "app").Session().Unsubscribe("d")
 
 			hub.Publish("payroll", "salary")
 			s.Sender(Named, "payroll").ExpectNoCredit()
