@@ -111,6 +111,17 @@ var listenerCases = map[string]attributeCase{
 		return err != nil && !isTimeout(err)
 	}},
 	"multiTenant": {value: true, applied: func(x *socketTrial) bool {
+		if x.role == "edge" { // an edge router uses full addresses, and may use only those of its tenant (CFG U2a)
+			x.begin()
+			for handle, source := range []string{"acme/q", "q"} {
+				x.peer.send(x.nc, amqp.FrameAMQP, &amqp.Attach{
+					Name: source, Handle: uint32(handle), Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(source)}, Target: &amqp.Target{},
+				})
+			}
+			awaitFrame(x, func(d *amqp.Detach, _ uint16) bool { return d.Error != nil })
+			eventually(x.t, "the link within the space", func() bool { return strings.Contains(fmt.Sprint(x.r.router.Links()), "M0acme/q") })
+			return !strings.Contains(fmt.Sprint(x.r.router.Links()), "M0q")
+		}
 		x.attachReceiver()
 		return strings.Contains(fmt.Sprint(x.r.router.Links()), "M0acme/q")
 	}},
