@@ -179,6 +179,7 @@ type inDisposition struct {
 	state       amqp.Raw
 	settled     bool
 	noPath      bool // the address has no consumer, so credit is withheld (RT E47)
+	wasPaused   bool // the release has waited for returnPause
 }
 
 // An inCredit is credit to be returned to the sender on an incoming link.
@@ -360,7 +361,7 @@ func (b *batch) addInDisposition(d *delivery, state amqp.Raw, settled, noPath bo
 		}
 	}
 	w.recordOrder(workInDispositions)
-	w.inDispositions = append(w.inDispositions, inDisposition{sess, d.id, d.id, state, settled, noPath})
+	w.inDispositions = append(w.inDispositions, inDisposition{sess: sess, first: d.id, last: d.id, state: state, settled: settled, noPath: noPath})
 }
 
 // sameRaw reports whether a and b are the same slice, or both empty. It does not compare their

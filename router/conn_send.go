@@ -42,6 +42,7 @@ type lockedConn struct {
 	lastTag           uint64                     // the last delivery tag generated
 	boundary          *external.Boundary         // filters states for an external broker; nil unless the role is route-container
 	heldAcks          *external.HeldAcks[sendID] // transactional acknowledgements held until the commit; nil unless the peer is Artemis
+	pausedReleases    []inDisposition            // the releases of a shared autolink's messages that wait for returnPause
 	freeDeliveries    []*delivery
 	spans             map[*delivery]*Span // trace spans of unsettled incoming deliveries
 	blockedLinks      []*outLink          // links whose queue waits for output space or session window

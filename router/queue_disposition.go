@@ -88,10 +88,11 @@ func (lc *lockedConn) settleForQueues(r *inDisposition, b *batch) (isInternal bo
 	return false
 }
 
-// interceptOutcome reports whether the sender of d must not get a settled state now, because the message will
-// be resent, the state is replaced, or the sender's link must first be detached or lose its credit. code is the
-// descriptor code of state. The result is false if the state is accepted and the message is not kept.
-func (lc *lockedConn) interceptOutcome(d *delivery, state amqp.Raw, code uint64, b *batch) bool {
+// interceptOutcome reports whether the sender of d must not get the settled state of r now, because the message
+// will be resent, the state is replaced or paused, or the sender's link must first be detached or lose its credit.
+// code is the descriptor code of the state. The result is false if the state is accepted and the message is not kept.
+func (lc *lockedConn) interceptOutcome(d *delivery, r *inDisposition, code uint64, b *batch) bool {
+	state := r.state
 	if d.kept && lc.takeBack(d, state, b.now) {
 		return true
 	}
@@ -100,5 +101,6 @@ func (lc *lockedConn) interceptOutcome(d *delivery, state amqp.Raw, code uint64,
 		return true
 	}
 	returns := code == amqp.CodeReleased || code == amqp.CodeModified
-	return lc.awaitsDetach(d, state) || (returns && lc.awaitsRevocation(d, state))
+	return lc.awaitsDetach(d, state) || (returns && lc.awaitsRevocation(d, state)) ||
+		(code == amqp.CodeReleased && lc.pausesRelease(d, r))
 }
