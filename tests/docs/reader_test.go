@@ -273,7 +273,10 @@ func (r *reader) checkURL(url string) {
 // waitJobs waits for the shell's background jobs, which must succeed or have been killed.
 func (r *reader) waitJobs() {
 	r.t.Helper()
-	r.exec("for job in $(jobs -p); do wait $job || [ $? -gt 128 ]; done") // a status above 128 means killed by a signal
+	r.exec(`jobs -l
+for job in $(jobs -p); do
+    wait $job || { status=$?; echo "process $job ended with status $status"; [ $status -gt 128 ]; }
+done`) // a status above 128 means killed by a signal
 }
 
 // waitOutput repeats a command until its output matches the regular expression want.
