@@ -13,7 +13,8 @@ import (
 )
 
 // A tap sees a message where a client sends it and where a client receives it, through the span that
-// tracing would use (MG 4.15). Routers in between ignore the message.
+// tracing would use (MG 4.15). It sees a forwarded message at the routers of its source queue and of
+// its target. Routers in between ignore the message.
 
 // Taps returns the router's taps, for its management agent.
 func (r *Router) Taps() *tap.Set { return &r.taps }
@@ -48,22 +49,36 @@ type tapLine struct {
 // tapMessage gives a routed message a line for each tap that watches it, and a span if it has none.
 // The reader holds a reference to the span, and must unref it.
 func (cr *connReader) tapMessage(m *message, legs []leg) {
-	name := cr.tappedName(m, legs)
-	if name == "" || strings.HasSuffix(name, bearer.Node) { // a message to that node carries a token
-		return
-	}
 	var lines []tapLine
-	for _, t := range cr.taps {
-		if watches, isReply := t.Watches(name); watches && t.Begin() {
-			l := tap.Line{Address: tap.Cut(name), IsReply: isReply}
-			tenant := cr.describeClients(&l, m, legs)
-			l.Describe(m.payload, !m.incomplete, t.Bodies)
-			if _, replyTo, err := tenant.Parse(l.ReplyTo); err == nil && !isReply {
-				t.Follow(replyTo.String())
+	add := func(name string, describeEnds func(*tap.Line) (tenant address.Space)) {
+		if name == "" || strings.HasSuffix(name, bearer.Node) { // a message to that node carries a token
+			return
+		}
+		for _, t := range cr.taps {
+			if watches, isReply := t.Watches(name); watches && t.Begin() {
+				l := tap.Line{Address: tap.Cut(name), IsReply: isReply}
+				tenant := describeEnds(&l)
+				l.Describe(m.payload, !m.incomplete, t.Bodies)
+				if _, replyTo, err := tenant.Parse(l.ReplyTo); err == nil && !isReply {
+					t.Follow(replyTo.String())
+				}
+				lines = append(lines, tapLine{t, l})
 			}
-			lines = append(lines, tapLine{t, l})
 		}
 	}
+	if cr.Embedded() {
+		add(queuelink.ForwardingQueue(m.in.amqp.Name), func(l *tap.Line) address.Space {
+			l.FromQueue, l.Copies, l.Forwarder = true, 1, cr.r.opts.ID
+			return ""
+		})
+	}
+	if m.via != nil && m.via.forwarder != "" {
+		add(m.via.queue, func(l *tap.Line) address.Space {
+			l.ToQueue, l.Copies, l.Forwarder = true, 1, tap.Cut(m.via.forwarder)
+			return ""
+		})
+	}
+	add(cr.tappedName(m, legs), func(l *tap.Line) address.Space { return cr.describeClients(l, m, legs) })
 	if lines == nil {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 
 	"qdrouter/amqp"
 )
@@ -27,6 +28,21 @@ func WithForward(properties amqp.Raw, origin uint64) amqp.Raw {
 func ParseForward(properties amqp.Raw) (origin uint64, ok bool) {
 	origin, ok = property(properties, propertyForward).(uint64)
 	return origin, ok
+}
+
+// forwardLinkPrefix starts the name of a link on which a queue with forwardTo sends to its own router.
+const forwardLinkPrefix = "qdforward."
+
+// ForwardLinkName returns the name of a link on which a queue forwards its messages. unique must
+// contain no slash. Only the queue's own router sees that name, so a target does not learn the queue's.
+func ForwardLinkName(unique, queue string) string { return forwardLinkPrefix + unique + "/" + queue }
+
+// ForwardingQueue returns the queue in a result of [ForwardLinkName], or "" for any other name.
+func ForwardingQueue(linkName string) (queue string) {
+	if strings.HasPrefix(linkName, forwardLinkPrefix) {
+		_, queue, _ = strings.Cut(linkName, "/")
+	}
+	return queue
 }
 
 // ErrForwards returns the refusal of a consumer whose queue forwards at each of its shards.

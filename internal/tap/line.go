@@ -38,11 +38,17 @@ type Line struct {
 	ToQueue       bool     `json:"toQueue,omitempty"`       // the message goes to a queue or topic
 	InTransaction bool     `json:"inTransaction,omitempty"` // the message is sent in a transaction
 	FromQueue     bool     `json:"fromQueue,omitempty"`     // the message comes from a queue or subscription
+	Forwarder     string   `json:"forwarder,omitempty"`     // the router of the queue whose forwardTo has sent the message, or ""
+
+	TTL     *uint32 `json:"ttl,omitempty"` // the time to live in milliseconds; nil = none
+	Group   string  `json:"group,omitempty"`
+	Durable bool    `json:"durable,omitempty"`
 
 	MessageID     string `json:"messageId,omitempty"`
 	CorrelationID string `json:"correlationId,omitempty"`
 	ReplyTo       string `json:"replyTo,omitempty"`
 	Subject       string `json:"subject,omitempty"`
+	Properties    string `json:"properties,omitempty"` // the application properties, as text that shows their types
 	Body          string `json:"body,omitempty"`
 	// Fingerprint is a checksum of the start of the bare message, which no router or broker changes.
 	Fingerprint uint32 `json:"fingerprint"`
@@ -62,6 +68,9 @@ type Client struct {
 
 // Outsider stands for the container id of a client outside the address space of a tap's tenant.
 const Outsider = "(outsider)"
+
+// forwardTo stands for the container id of a queue that forwards its messages.
+const forwardTo = "(forwardTo)"
 
 // clients returns the sender and the consumers.
 func (l *Line) clients() (all []*Client) {
@@ -88,10 +97,18 @@ func (l Line) Within(space string) Line {
 }
 
 // AttributeTo marks the clients of a line as those of the router that has reported it. A router
-// describes only its own clients, and so cannot be trusted about any other.
+// describes only its own clients, and so cannot be trusted about any other. A forwarding queue
+// then takes the place of the consumer in its own line, and of the sender in its target's line.
 func (l *Line) AttributeTo(router string) {
 	for _, c := range l.clients() {
 		c.Router = router
+	}
+	switch {
+	case l.Forwarder == "":
+	case l.FromQueue:
+		l.Consumers = []Client{{Router: router, Container: forwardTo}}
+	default:
+		l.Sender = &Client{Router: l.Forwarder, Container: forwardTo}
 	}
 }
 
@@ -101,13 +118,17 @@ const (
 
 	maxField         = 256
 	fingerprintBytes = 4096
-	maxDecodedBody   = 4096 // of a body that is neither text nor binary
+	maxProperties    = 1024
+	maxDecodedBody   = 4096     // of a body that is neither text nor binary
+	maxDecodedMap    = 16 << 10 // of the application properties
 )
 
 // Cut returns a client's text as valid UTF-8 that fits a field of a line.
-func Cut(text string) string {
-	if len(text) > maxField {
-		text = safetext.Truncate(text, maxField) + "..."
+func Cut(text string) string { return cutTo(text, maxField) }
+
+func cutTo(text string, size int) string {
+	if len(text) > size {
+		text = safetext.Truncate(text, size) + "..."
 	}
 	return strings.Clone(safetext.Valid(text))
 }
@@ -115,20 +136,51 @@ func Cut(text string) string {
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Describe sets the fields that come from the encoded message, as far as that has arrived and is
-// valid. It retains no part of message.
+// valid. withBody adds the application properties and the body. It retains no part of message.
 func (l *Line) Describe(message []byte, isComplete, withBody bool) {
 	s, _ := amqp.WalkMessage(message, amqp.DepthApplicationProperties, isComplete)
 	bare := message[max(s.Header.End, s.DeliveryAnnotations.End, s.MessageAnnotations.End):]
 	l.Fingerprint = crc32.Checksum(bare[:min(len(bare), fingerprintBytes)], castagnoli)
+	var h amqp.Header
+	if s.Header.Present() {
+		if _, err := h.Decode(message[s.Header.Start:s.Header.End]); err == nil {
+			l.Durable = h.Durable
+			if h.TTL.Set {
+				l.TTL = new(h.TTL.V)
+			}
+		}
+	}
 	var p amqp.Properties
 	if s.Properties.Present() {
 		if _, err := p.Decode(message[s.Properties.Start:s.Properties.End]); err == nil {
 			l.MessageID, l.CorrelationID, l.ReplyTo, l.Subject = idText(p.MessageID), idText(p.CorrelationID), Cut(p.ReplyTo.V), Cut(p.Subject.V)
+			l.Group = Cut(p.GroupID.V)
 		}
 	}
-	if withBody {
-		l.Body = bodyText(message[s.End:])
+	if !withBody {
+		return
 	}
+	l.Body = bodyText(message[s.End:])
+	if at := s.ApplicationProperties; at.Present() {
+		l.Properties = propertiesText(message[at.Start:at.End])
+	}
+}
+
+// propertiesText returns the encoded section of application properties as text. It cuts each long
+// string, so that one value does not hide the others.
+func propertiesText(section []byte) string {
+	v, _, _ := amqp.DecodeValue(section[:min(len(section), maxDecodedMap)]) // an error leaves no map
+	described, _ := v.(amqp.Described)
+	properties, isValid := described.Value.(amqp.Map)
+	if !isValid {
+		return "(large or invalid)"
+	}
+	for i, e := range properties {
+		if text, ok := e.Value.(string); ok {
+			properties[i].Value = Cut(text)
+		}
+	}
+	return cutTo(notation(properties), maxProperties)
 }
 
 // idText returns a message id or correlation id as text, which differs for ids of different types.

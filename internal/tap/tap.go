@@ -41,7 +41,7 @@ const (
 type Selection struct {
 	Address  string   // the full name of an address, queue or topic
 	Replies  bool     // the messages to the reply addresses of those messages are shown too
-	Bodies   bool     // lines have the start of the body
+	Bodies   bool     // lines have the application properties and the start of the body
 	Outcomes []string // some of allOutcomes; empty = all
 }
 
@@ -141,7 +141,7 @@ func (t *Tap) End(l *Line) {
 	switch isSelected := t.Selects(l); {
 	case isSelected && len(t.lines) == maxLines:
 		t.skipped.Add(1)
-	case isSelected, l.Sender != nil && (l.ToQueue || len(l.Onward) > 0) && len(t.lines) < maxLines/2:
+	case isSelected, (l.Sender != nil || l.Forwarder != "") && (l.ToQueue || len(l.Onward) > 0) && len(t.lines) < maxLines/2:
 		t.lines = append(t.lines, *l)
 	}
 }

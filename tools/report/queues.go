@@ -64,12 +64,14 @@ func plainColumn(head, attribute string) column {
 
 // flagColumn returns a column that shows a boolean attribute as yes or no.
 func flagColumn(head, attribute string) column {
-	return column{head: head, reads: attribute, cell: func(r row) string {
-		if r.isTrue(attribute) {
-			return "yes"
-		}
-		return "no"
-	}}
+	return column{head: head, reads: attribute, cell: func(r row) string { return yesOrNo(r.isTrue(attribute)) }}
+}
+
+func yesOrNo(flag bool) string {
+	if flag {
+		return "yes"
+	}
+	return "no"
 }
 
 // printBrokerTable prints this router's entities and those of the other routers, after a line for each broker that does not serve normally.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,11 +28,16 @@ type TapRequest struct {
 // Tap prints a line for each delivery of an address in the whole network, until ctx ends or it has
 // printed req.Count lines (MG 4.15). It fails if no router can be tapped.
 func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Options, s Screen) error {
-	f, err := openFeed(ctx, open, agent, req, opts)
+	f, coverage, err := feed.Open(ctx, &tapNetwork{open: open, agent: agent, opts: opts}, req.Selection)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+	noteUntapped(req.Notes, feed.Coverage{}, coverage)
+	if len(coverage.Tapped) == 0 {
+		return errors.New("no router can be tapped")
+	}
+	fmt.Fprintln(req.Notes, coverageText(req.Address, coverage), "A line appears when its message is settled.")
 	ticker := time.NewTicker(f.Interval())
 	defer ticker.Stop()
 	for printed := 0; ; {
@@ -54,11 +61,18 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 		if err := s.Flush(); err != nil {
 			return err
 		}
+		if err := disconnection(u); err != nil && ctx.Err() == nil {
+			return err
+		}
 		for _, g := range u.Gaps {
-			if g.Err != nil && isDisconnected(g.Err) {
-				return g.Err
-			}
 			fmt.Fprintln(req.Notes, escapeInvisible(g.String()))
+		}
+		if u.Coverage != nil {
+			noteUntapped(req.Notes, coverage, *u.Coverage)
+			if !slices.Equal(coverage.Tapped, u.Coverage.Tapped) {
+				fmt.Fprintln(req.Notes, coverageText(req.Address, *u.Coverage))
+			}
+			coverage = *u.Coverage
 		}
 		if ctx.Err() != nil || (req.Count > 0 && printed == req.Count) {
 			return nil
@@ -66,42 +80,31 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 	}
 }
 
-// openFeed taps the routers of the network, and names those that it cannot tap.
-func openFeed(ctx context.Context, open Open, agent string, req TapRequest, opts Options) (*feed.Feed, error) {
-	network, err := newSurvey(ctx, open, agent, opts)
-	if err != nil {
-		return nil, err
+// disconnection returns the error in an update that shows that the tool's own connection has ended, or nil.
+func disconnection(u feed.Update) error {
+	failures := []error{u.Err}
+	if u.Coverage != nil {
+		failures = slices.AppendSeq(failures, maps.Values(u.Coverage.Untapped))
 	}
-	restricted := map[string]bool{}
-	for _, p := range network.routers {
-		for _, id := range p.restrictedEdges {
-			restricted[id] = id != network.first.router
+	for _, err := range failures {
+		if err != nil && isDisconnected(err) {
+			return err
 		}
 	}
-	var routers []feed.Router
-	missing := network.unreachable
-	for _, p := range network.routers {
-		if p.edge && restricted[p.router] {
-			missing = append(missing, unreachableRouter{id: p.router, reason: feed.ErrRestricted.Error()})
-		} else {
-			routers = append(routers, feed.Router{ID: p.router, Agent: p.agent})
+	return nil
+}
+
+// noteUntapped names the routers that are not tapped now, unless that was so before.
+func noteUntapped(notes io.Writer, before, now feed.Coverage) {
+	for _, id := range slices.Sorted(maps.Keys(now.Untapped)) {
+		if before.Untapped[id] == nil {
+			fmt.Fprintln(notes, escapeInvisible(fmt.Sprintf("Router %s is not tapped: %v.", id, now.Untapped[id])))
 		}
 	}
-	f, refusals := feed.Open(ctx, routers, req.Selection)
-	for i, err := range refusals {
-		if err != nil {
-			missing = append(missing, unreachableRouter{id: routers[i].ID, reason: err.Error()})
-		}
-	}
-	for _, r := range missing {
-		fmt.Fprintln(req.Notes, escapeInvisible(fmt.Sprintf("Router %s is not tapped: %s.", r.id, r.reason)))
-	}
-	if f.Tapped() == 0 {
-		f.Close()
-		return nil, errors.New("no router can be tapped")
-	}
-	fmt.Fprintf(req.Notes, "Tapping %s at %d of %d routers. A line appears when its message is settled.\n", tapWord(req.Address), f.Tapped(), f.Tapped()+len(missing))
-	return f, nil
+}
+
+func coverageText(address string, c feed.Coverage) string {
+	return fmt.Sprintf("Tapping %s at %d of %d routers.", tapWord(address), len(c.Tapped), len(c.Tapped)+len(c.Untapped))
 }
 
 // tapWord returns a client's text as one word of a line: quoted if it could be mistaken for several,
@@ -143,10 +146,17 @@ func (o Options) tapText(l *tap.Line, withBody bool) string {
 	}
 	text := fmt.Sprintf("%s  %-7s  %s  from=%s  to=%s  id=%s  correlation-id=%s  reply-to=%s  %s  %.1fms", l.Time.UTC().Format("15:04:05.000"), feed.Kind(l),
 		tapWord(l.Address), sender, strings.Join(consumers, ","), tapWord(l.MessageID), tapWord(l.CorrelationID), tapWord(l.ReplyTo), tapWord(l.Outcome), l.Took.Seconds()*1000)
-	for _, field := range [][2]string{{"error", l.Error}, {"subject", l.Subject}} {
+	ttl := ""
+	if l.TTL != nil {
+		ttl = fmt.Sprint(*l.TTL, "ms")
+	}
+	for _, field := range [][2]string{{"error", l.Error}, {"durable", yesOrNo(l.Durable)}, {"ttl", ttl}, {"group", l.Group}, {"subject", l.Subject}} {
 		if field[1] != "" {
 			text += "  " + field[0] + "=" + tapWord(field[1])
 		}
+	}
+	if l.Properties != "" {
+		text += "  properties=" + escapeInvisible(l.Properties)
 	}
 	if withBody {
 		text += "  body=" + tapWord(l.Body)

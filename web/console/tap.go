@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -44,7 +43,7 @@ func (q *tapRequest) selection() (what tap.Selection, err error) {
 }
 
 // tap taps an address as the user, and responds with one JSON object on each line. The first says
-// which routers are tapped, and the others are updates.
+// which routers are tapped, as does another after each change. The others are updates.
 func (c *Console) tap(w http.ResponseWriter, r *http.Request, one *session) {
 	var q tapRequest
 	if !readJSON(w, r, &q) {
@@ -65,38 +64,37 @@ func (c *Console) tap(w http.ResponseWriter, r *http.Request, one *session) {
 		return
 	}
 	defer end()
-	if err := one.observer.awaitRouters(ctx); err != nil {
+	f, coverage, err := feed.Open(ctx, tapNetwork{one}, what)
+	if err != nil {
 		writeRouterError(w, err)
 		return
 	}
-	routers, untapped := one.openAgents(ctx)
-	for _, router := range routers {
-		defer router.Agent.Close()
-	}
-	f, refusals := feed.Open(ctx, routers, what)
 	defer f.Close()
-	for i, err := range refusals {
-		if err != nil {
-			untapped = append(untapped, untappedRouter{routers[i].ID, err})
-		}
-	}
-	if f.Tapped() == 0 {
-		own := slices.IndexFunc(untapped, func(u untappedRouter) bool { return u.id == c.o.Router })
-		writeRouterError(w, untapped[max(own, 0)].err)
+	if len(coverage.Tapped) == 0 {
+		writeRouterError(w, cmp.Or(coverage.Untapped[one.observer.self], ctx.Err()))
 		return
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx holds the lines back
-	if writeTapObject(w, tapStart(f.Tapped(), untapped)) == nil {
+	if writeTapObject(w, tapCoverage(coverage)) == nil {
 		one.followTap(ctx, w, f)
 		_ = limitTapWrite(w) // for the end of the response
 	}
 }
 
-// An untappedRouter is a router whose deliveries a tap does not show, with the reason.
-type untappedRouter struct {
-	id  string
-	err error
+// A tapNetwork is the [feed.Network] of the routers that a session's user may see. Its links are on that user's
+// connection, so the routers apply that user's rights.
+type tapNetwork struct{ *session }
+
+func (n tapNetwork) Routers(ctx context.Context) (map[string]error, error) {
+	if err := n.observer.awaitRouters(ctx); err != nil {
+		return nil, err
+	}
+	return n.observer.routerStates(), nil
+}
+
+func (n tapNetwork) Open(ctx context.Context, router string) (*client.Agent, error) {
+	return n.manage.conn.Open(ctx, n.agentOf(router))
 }
 
 // maxDiscoveryWait limits how long a tap waits for the observer to find all routers.
@@ -118,26 +116,6 @@ func (o *observer) awaitRouters(ctx context.Context) error {
 			return nil
 		}
 	}
-}
-
-// openAgents attaches to the agent of each router that the user may see, the console's own first. The
-// links are on the user's connection, so the routers apply that user's rights.
-func (s *session) openAgents(ctx context.Context) (routers []feed.Router, untapped []untappedRouter) {
-	states := s.observer.routerStates()
-	ids := slices.DeleteFunc(sortedKeys(states), func(id string) bool { return id == s.observer.self })
-	for _, id := range slices.Insert(ids, 0, s.observer.self) {
-		var agent *client.Agent
-		err := states[id]
-		if err == nil {
-			agent, err = s.manage.conn.Open(ctx, s.agentOf(id))
-		}
-		if err != nil {
-			untapped = append(untapped, untappedRouter{id, err})
-		} else {
-			routers = append(routers, feed.Router{ID: id, Agent: agent})
-		}
-	}
-	return routers, untapped
 }
 
 // routerStates returns for each known router why it cannot be tapped, or nil.
@@ -179,22 +157,27 @@ func (s *session) followTap(ctx context.Context, w http.ResponseWriter, f *feed.
 		if hasPassed(s.expires) || s.manage.conn.Err() != nil {
 			return
 		}
-		if u := f.Next(); len(u.Lines)+len(u.Gaps) > 0 && writeTapObject(w, tapUpdate(u)) != nil {
+		u := f.Next()
+		if u.Coverage != nil && writeTapObject(w, tapCoverage(*u.Coverage)) != nil {
+			return
+		}
+		if len(u.Lines)+len(u.Gaps) > 0 && writeTapObject(w, tapUpdate(u)) != nil {
 			return
 		}
 	}
 }
 
-func tapStart(tapped int, untapped []untappedRouter) client.Map {
+func tapCoverage(c feed.Coverage) client.Map {
 	list := []any{}
-	for _, u := range untapped {
-		reason := u.err.Error()
-		if refusal, ok := errors.AsType[*client.StatusError](u.err); ok {
+	for _, id := range sortedKeys(c.Untapped) {
+		err := c.Untapped[id]
+		reason := err.Error()
+		if refusal, ok := errors.AsType[*client.StatusError](err); ok {
 			reason = refusal.Description
 		}
-		list = append(list, client.Map{{Key: "router", Value: u.id}, {Key: "reason", Value: cmp.Or(conditionText(u.err), reason)}})
+		list = append(list, client.Map{{Key: "router", Value: id}, {Key: "reason", Value: cmp.Or(conditionText(err), reason)}})
 	}
-	return client.Map{{Key: "tapped", Value: int64(tapped)}, {Key: "untapped", Value: list}}
+	return client.Map{{Key: "tapped", Value: int64(len(c.Tapped))}, {Key: "untapped", Value: list}}
 }
 
 // tapUpdate returns an update with its latest maxTapLines lines, the number of skipped lines, and

@@ -28,7 +28,7 @@ func TestTapUpdateIsBounded(t *testing.T) {
 
 func TestTapNamesADispatchRouter(t *testing.T) {
 	const want = `{"tapped": 1, "untapped": [{"router": "B", "reason": "it runs Qpid Dispatch, which has no taps"}]}`
-	if got := string(client.AppendJSON(nil, tapStart(1, []untappedRouter{{"B", feed.ErrUnsupported}}), client.OneLine)); got != want {
+	if got := string(client.AppendJSON(nil, tapCoverage(feed.Coverage{Tapped: []string{"A"}, Untapped: map[string]error{"B": feed.ErrUnsupported}}), client.OneLine)); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

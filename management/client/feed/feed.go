@@ -1,26 +1,26 @@
-// Package feed is the client's side of a tap (MG 4.15). It opens a tap at each router of a network,
+// Package feed is the client's side of a tap (MG 4.15). It keeps a tap at each router of a network,
 // takes their lines, and joins the two halves of a message that has crossed routers.
 package feed
 
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"strings"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
-	"qdrouter/config"
 	"qdrouter/internal/tap"
 	"qdrouter/management/client"
 )
 
-// A Router is one router of the network, with a client of its agent.
-type Router struct {
-	ID    string
-	Agent *client.Agent
+// A Network has the routers that a feed follows.
+type Network interface {
+	// Routers returns for each known router why it cannot be tapped, or nil. The calls do not overlap.
+	Routers(ctx context.Context) (map[string]error, error)
+	// Open returns a new client of a listed router's agent. Any goroutine may call it.
+	Open(ctx context.Context, router string) (*client.Agent, error)
 }
 
 // A Gap says why lines from a router are missing.
@@ -28,135 +28,145 @@ type Gap struct {
 	Router  string
 	Skipped uint64 // the number of messages without a line; 0 if that is unknown
 	Reason  string
-	Err     error // the failure of a request, or nil
+}
+
+// A Coverage says which routers are tapped.
+type Coverage struct {
+	Tapped   []string         // sorted
+	Untapped map[string]error // the other routers, with the reasons
 }
 
 // An Update is what a feed has learnt since the previous update.
 type Update struct {
-	Lines []tap.Line // oldest first
-	Gaps  []Gap
+	Lines    []tap.Line // oldest first
+	Gaps     []Gap
+	Coverage *Coverage // nil if it has not changed
+	Err      error     // why the latest search for routers has failed, or nil
 }
 
-// A Feed follows one selection at several routers.
+// A Feed follows one selection at the routers of a network, as they come and go.
 type Feed struct {
-	what     tap.Selection
-	name     string
-	interval time.Duration
-	tapped   []Router
-	stop     context.CancelFunc
-	pollers  sync.WaitGroup
+	network Network
+	what    tap.Selection
+	name    string
+	began   time.Time
+	slots   chan struct{} // limits the routers at which a tap is being opened or deleted
+	stop    context.CancelFunc
+	running sync.WaitGroup
 
-	mu     sync.Mutex // guards the next two fields
-	joiner joiner
-	gaps   []Gap
+	mu        sync.Mutex // guards the rest, and the routers' state
+	routers   map[string]*router
+	reported  Coverage
+	searchErr error
+	joiner    joiner
+	gaps      []Gap
 }
 
 const (
 	minInterval = 250 * time.Millisecond
 	// requestsPerSecond bounds the requests to all routers together, as far as the lease allows.
 	requestsPerSecond = 200
-	maxConcurrent     = 100
-	closeTimeout      = 2 * time.Second
+	// pollsPerSearch is the number of intervals between two searches for routers.
+	pollsPerSearch = 8
+	maxConcurrent  = 100
+	closeTimeout   = 2 * time.Second
 )
 
-var entityType = config.LongName(tap.EntityType)
+// The reasons why a router is not tapped that do not come from the router itself.
+var (
+	ErrUnsupported = errors.New("it runs Qpid Dispatch, which has no taps")
+	ErrRestricted  = errors.New("policy restricts it, and a tap would tell it the address and your user name. To tap it, select it with qdstat --edge-router")
+	errGone        = errors.New("it has left the network")
+)
 
-// ErrUnsupported is the reason why a router of Qpid Dispatch has no tap.
-var ErrUnsupported = errors.New("it runs Qpid Dispatch, which has no taps")
+// Open starts a feed, and returns it with the routers that it has tapped. The feed ends with ctx, but
+// the caller must still close it, unless there is an error.
+func Open(ctx context.Context, network Network, what tap.Selection) (*Feed, Coverage, error) {
+	f := &Feed{network: network, what: what, name: "tap." + rand.Text(), began: time.Now(), slots: make(chan struct{}, maxConcurrent), routers: map[string]*router{}}
+	ctx, f.stop = context.WithCancel(ctx)
+	var opening sync.WaitGroup
+	if err := f.search(ctx, &opening); err != nil {
+		f.stop()
+		return nil, Coverage{}, err
+	}
+	opening.Wait()
+	f.running.Go(func() {
+		for f.pause(ctx, pollsPerSearch) {
+			_ = f.search(ctx, new(sync.WaitGroup)) // the next update has the error
+		}
+	})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.reported = f.coverage()
+	return f, f.reported, nil
+}
 
-// ErrRestricted is the reason why a tap leaves out an edge router that policy restricts.
-var ErrRestricted = errors.New("policy restricts it, and a tap would tell it the address and your user name. To tap it, select it with qdstat --edge-router")
-
-// Open starts a feed, and returns for each router why it is not tapped, or nil. The feed ends with
-// ctx, but the caller must still close it.
-func Open(ctx context.Context, routers []Router, what tap.Selection) (f *Feed, refusals []error) {
-	f = &Feed{what: what, name: "tap." + rand.Text()}
-	refusals = make([]error, len(routers))
-	forEach(routers, func(i int, r Router) { refusals[i] = f.create(ctx, r) })
-	for i, r := range routers {
-		if refusals[i] == nil {
-			f.tapped = append(f.tapped, r)
+// search lists the network's routers. It starts to follow those that can be tapped, and stops following
+// the others. opening counts the routers whose first attempt has not ended.
+func (f *Feed) search(ctx context.Context, opening *sync.WaitGroup) error {
+	listed, err := f.network.Routers(ctx)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.searchErr = err; err != nil {
+		return err
+	}
+	for id := range listed {
+		if f.routers[id] == nil {
+			f.routers[id] = &router{id: id}
 		}
 	}
-	f.interval = min(max(minInterval, time.Duration(len(f.tapped))*time.Second/requestsPerSecond), tap.Lease/3)
-	ctx, f.stop = context.WithCancel(ctx)
-	for _, r := range f.tapped {
-		f.pollers.Go(func() { f.poll(ctx, r) })
+	for id, r := range f.routers {
+		obstacle, isListed := listed[id]
+		if !isListed {
+			obstacle = errGone
+		}
+		switch {
+		case obstacle != nil:
+			r.abandon(obstacle)
+		case r.cancel == nil && !r.hasRefused:
+			var following context.Context
+			following, r.cancel = context.WithCancel(ctx)
+			opening.Add(1)
+			f.running.Go(func() { f.follow(ctx, following, r, sync.OnceFunc(opening.Done)) })
+		}
 	}
-	return f, refusals
+	return nil
 }
 
-// forEach calls do for the routers, maxConcurrent at a time, and waits for all calls.
-func forEach(routers []Router, do func(i int, r Router)) {
-	var running sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrent)
-	for i, r := range routers {
-		slots <- struct{}{}
-		running.Go(func() {
-			do(i, r)
-			<-slots
-		})
+// pause waits until the end of a period of some intervals, and reports whether ctx is still valid. All routers
+// are thus asked at the same moments, which keeps their lines in order.
+func (f *Feed) pause(ctx context.Context, intervals time.Duration) bool {
+	period := intervals * f.Interval()
+	select {
+	case <-ctx.Done():
+	case <-time.After(period - time.Since(f.began)%period):
 	}
-	running.Wait()
+	return ctx.Err() == nil
 }
-
-// Tapped returns the number of routers that the feed follows.
-func (f *Feed) Tapped() int { return len(f.tapped) }
 
 // Interval returns how often the feed asks each router, and so how often Next is worth calling.
-func (f *Feed) Interval() time.Duration { return f.interval }
-
-// create opens the feed's tap at a router.
-func (f *Feed) create(ctx context.Context, r Router) error {
-	attributes := client.Map{{Key: "address", Value: f.what.Address}, {Key: "replies", Value: f.what.Replies}, {Key: "bodies", Value: f.what.Bodies}}
-	if len(f.what.Outcomes) > 0 {
-		attributes = attributes.With("outcomes", strings.Join(f.what.Outcomes, ","))
-	}
-	_, err := r.Agent.Create(ctx, entityType, f.name, attributes)
-	if mayLackType(err) {
-		if _, unlisted := r.Agent.Query(ctx, entityType, []string{"name"}, 1); mayLackType(unlisted) {
-			return ErrUnsupported
-		}
-	}
-	return err
+func (f *Feed) Interval() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return min(max(minInterval, time.Duration(len(f.routers))*time.Second/requestsPerSecond), tap.Lease/3)
 }
 
-// mayLackType reports whether err may be a router's answer to a request for a type that it lacks.
-func mayLackType(err error) bool {
-	refusal, ok := errors.AsType[*client.StatusError](err)
-	return ok && refusal.Status != client.StatusForbidden
+// coverage omits a new router until the first attempt to tap it has ended. The caller holds f.mu.
+func (f *Feed) coverage() Coverage {
+	c := Coverage{Untapped: map[string]error{}}
+	for id, r := range f.routers {
+		if r.isTapped {
+			c.Tapped = append(c.Tapped, id)
+		} else if r.obstacle != nil {
+			c.Untapped[id] = r.obstacle
+		}
+	}
+	slices.Sort(c.Tapped)
+	return c
 }
 
-// poll takes a router's lines until ctx ends. It reports each change of the reason for a failure, and
-// opens the tap again if the router has lost it.
-func (f *Feed) poll(ctx context.Context, r Router) {
-	ticker := time.NewTicker(f.interval)
-	defer ticker.Stop()
-	for reported := ""; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-		lines, skipped, err := f.take(ctx, r)
-		reason := ""
-		if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == client.StatusNotFound {
-			reason, err = "its tap had ended, and was opened again", f.create(ctx, r)
-		}
-		if err != nil {
-			reason = "it cannot be tapped now: " + err.Error()
-		}
-		f.mu.Lock()
-		f.joiner.add(lines, time.Now())
-		if skipped > 0 {
-			f.noteGap(Gap{Router: r.ID, Skipped: skipped, Reason: "messages came faster than the tap could show them"})
-		}
-		if reason != "" && reason != reported && ctx.Err() == nil {
-			f.noteGap(Gap{Router: r.ID, Reason: reason, Err: err})
-		}
-		f.mu.Unlock()
-		reported = reason
-	}
+func (c Coverage) equal(other Coverage) bool {
+	return slices.Equal(c.Tapped, other.Tapped) && maps.EqualFunc(c.Untapped, other.Untapped, func(a, b error) bool { return a.Error() == b.Error() })
 }
 
 // noteGap adds g to the gaps of the next update, merged with an earlier one of its kind. The caller
@@ -171,35 +181,13 @@ func (f *Feed) noteGap(g Gap) {
 	f.gaps = append(f.gaps, g)
 }
 
-// take asks a router for the new lines of the feed's tap.
-func (f *Feed) take(ctx context.Context, r Router) (lines []tap.Line, skipped uint64, err error) {
-	body, err := r.Agent.Invoke(ctx, tap.GetLines, client.Map{{Key: "type", Value: entityType}, {Key: "name", Value: f.name}}, nil)
-	if err != nil {
-		return nil, 0, err
-	}
-	var reply struct {
-		Lines   string
-		Skipped uint64
-	}
-	if err = json.Unmarshal(client.AppendJSON(nil, body, client.OneLine), &reply); err == nil {
-		err = json.Unmarshal([]byte(reply.Lines), &lines)
-	}
-	if err != nil {
-		return nil, 0, fmt.Errorf("its reply is invalid: %w", err)
-	}
-	for i := range lines {
-		lines[i].AttributeTo(r.ID)
-	}
-	return lines, reply.Skipped, nil
-}
-
 // Next returns what is new. It does not wait.
-func (f *Feed) Next() Update { return f.update(time.Now().Add(-2 * f.interval)) }
+func (f *Feed) Next() Update { return f.update(time.Now().Add(-2 * f.Interval())) }
 
 // Rest is Next for the last time. It includes the lines whose other half may yet arrive.
-func (f *Feed) Rest() Update { return f.update(time.Now().Add(f.interval)) }
+func (f *Feed) Rest() Update { return f.update(time.Now().Add(f.Interval())) }
 
-// update returns the gaps, and the lines that have arrived before a time.
+// update returns the gaps, the changes of the coverage, and the lines that have arrived before a time.
 func (f *Feed) update(before time.Time) (u Update) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -211,15 +199,15 @@ func (f *Feed) update(before time.Time) (u Update) {
 	if n := f.joiner.takeOverflow(); n > 0 {
 		f.noteGap(Gap{Skipped: n, Reason: "the output did not keep up"})
 	}
-	u.Gaps, f.gaps = f.gaps, nil
+	if c := f.coverage(); !c.equal(f.reported) {
+		f.reported, u.Coverage = c, &c
+	}
+	u.Gaps, f.gaps, u.Err = f.gaps, nil, f.searchErr
 	return u
 }
 
 // Close ends the routers' taps. A tap that it cannot reach ends with its lease.
 func (f *Feed) Close() {
 	f.stop()
-	f.pollers.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
-	defer cancel()
-	forEach(f.tapped, func(_ int, r Router) { _ = r.Agent.Delete(ctx, client.Selector{Type: entityType, Name: f.name}) })
+	f.running.Wait()
 }

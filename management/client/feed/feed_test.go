@@ -52,9 +52,20 @@ func TestHalvesAreJoined(t *testing.T) {
 func TestDispatchRouterIsNamed(t *testing.T) {
 	for status, isDispatch := range map[int]bool{client.StatusNotFound: true, client.StatusBadRequest: true, client.StatusForbidden: false} {
 		agent := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) { return client.Reply{Status: status}, nil })
-		f, refusals := Open(t.Context(), []Router{{"R", agent}}, tap.Selection{Address: "a"})
-		if f.Close(); f.Tapped() != 0 || refusals[0] == nil || errors.Is(refusals[0], ErrUnsupported) != isDispatch {
-			t.Errorf("status %d: the refusal is %v", status, refusals[0])
+		f, c, err := Open(t.Context(), oneRouter{agent}, tap.Selection{Address: "a"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if f.Close(); c.Tapped != nil || c.Untapped["R"] == nil || errors.Is(c.Untapped["R"], ErrUnsupported) != isDispatch {
+			t.Errorf("status %d: the coverage is %v", status, c)
 		}
 	}
 }
+
+type oneRouter struct{ agent *client.Agent }
+
+func (oneRouter) Routers(context.Context) (map[string]error, error) {
+	return map[string]error{"R": nil}, nil
+}
+
+func (n oneRouter) Open(context.Context, string) (*client.Agent, error) { return n.agent, nil }

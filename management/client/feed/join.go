@@ -84,7 +84,7 @@ func (j *joiner) senderOf(fingerprint uint32) (sender *tap.Client, isKnown bool)
 func (j *joiner) join() {
 	waiting := map[halfKey][]*heldLine{}
 	for i := range j.pending {
-		if l := &j.pending[i]; l.Sender == nil {
+		if l := &j.pending[i]; l.Sender == nil && l.Forwarder == "" {
 			waiting[l.key()] = append(waiting[l.key()], l)
 		}
 	}

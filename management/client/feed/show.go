@@ -37,6 +37,10 @@ func Object(l *tap.Line) client.Map {
 	if l.Sender != nil {
 		sender = object(*l.Sender)
 	}
+	var ttl any
+	if l.TTL != nil {
+		ttl = int64(*l.TTL)
+	}
 	consumers, via := []any{}, []any{}
 	for _, c := range l.Consumers {
 		consumers = append(consumers, object(c))
@@ -49,8 +53,9 @@ func Object(l *tap.Line) client.Map {
 		{Key: "sender", Value: sender}, {Key: "consumers", Value: consumers}, {Key: "via", Value: via},
 		{Key: "messageId", Value: orNull(l.MessageID)}, {Key: "correlationId", Value: orNull(l.CorrelationID)},
 		{Key: "replyTo", Value: orNull(l.ReplyTo)}, {Key: "subject", Value: orNull(l.Subject)},
+		{Key: "ttlMilliseconds", Value: ttl}, {Key: "groupId", Value: orNull(l.Group)}, {Key: "durable", Value: l.Durable},
 		{Key: "outcome", Value: l.Outcome}, {Key: "error", Value: orNull(l.Error)},
-		{Key: "tookMicroseconds", Value: l.Took.Microseconds()}, {Key: "body", Value: orNull(l.Body)},
+		{Key: "tookMicroseconds", Value: l.Took.Microseconds()}, {Key: "properties", Value: orNull(l.Properties)}, {Key: "body", Value: orNull(l.Body)},
 	}
 }
 
