@@ -142,19 +142,6 @@ func newPatternSet(items []string) *itemSet {
 	return l
 }
 
-// Narrowed returns a list with the item to in place of the item for all addresses. A list of patterns loses its other
-// items too. If l lacks that item, the result is l, and ok is false.
-func (l *List) Narrowed(to string) (_ *List, ok bool) {
-	switch {
-	case l == nil:
-	case l.patterns && slices.Contains(l.items, "#"):
-		return NewList([]string{to}), true
-	case !l.patterns && slices.Contains(l.items, "*"):
-		return NewList(append(slices.DeleteFunc(slices.Clone(l.items), func(item string) bool { return item == "*" }), to)), true
-	}
-	return l, false
-}
-
 // Allows reports whether a user may use an address, given as it was written and as it was parsed. Both must match. The name decides what
 // the address reaches in the network, and a link route passes the written form on to a broker that may read it differently.
 func (l *List) Allows(written string, name Name, user string) bool {

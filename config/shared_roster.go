@@ -179,7 +179,7 @@ func sitesVhost(groups map[string]any) *Entity {
 func siteGroupSettings(g *roster.Group) map[string]any {
 	settings := map[string]any{
 		"users": strings.Join(g.Sites, ","), "remoteHosts": "*", "managementScope": "none",
-		"sources": strings.Join(g.Sources(), ","), "targets": strings.Join(g.Targets(), ","), "hostedAddresses": roster.OwnNames,
+		"sources": strings.Join(g.Sources(), ","), "targets": strings.Join(g.Targets(), ","), "hostedAddresses": roster.HostedNames,
 		"allowDynamicSource": true, "allowAnonymousSender": true,
 	}
 	maps.Copy(settings, g.Limits)

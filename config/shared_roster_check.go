@@ -28,12 +28,12 @@ func (l *loader) checkAgainstRoster(t *SharedText) {
 			refuse(s, attrRouters, "only sites can share a vhost, because at another router it could cut off its own correction: list siteGroups or sites")
 		}
 		if owner := r.Owner(hostedName(s, "")); owner != nil && !slices.Equal(s.routers, []string{owner.Name}) {
-			refuse(s, "", "'%s' belongs to the site %s, like every name that starts with '%[2]s.': choose another name, or set routers to %[2]s", s.Subject, owner.Name)
+			refuse(s, "", "'%s' belongs to the site %s, like every name whose first word is '%[2]s': choose another name, or set routers to %[2]s", s.Subject, owner.Name)
 		}
 	}
 	for _, site := range r.Sites() {
 		for _, s := range t.SectionsAt(site.Name) {
-			if name := hostedName(s, site.Name); name != "" && r.Owner(name) != site {
+			if name := hostedName(s, site.Name); name != "" && !strings.HasPrefix(name, site.Name+".") {
 				refuse(s, "", "the site %s cannot have '%s', because a site's names start with its id and a dot: write %s", site.Name, s.Subject, suggestedSiteName(s))
 			}
 			if to := address.Plain(At(site.Name, s.text("forwardTo"))); to != "" && !site.Group.MaySend(site.Name, to) {

@@ -62,6 +62,8 @@ func TestRosterMistakesAreLocated(t *testing.T) {
 		"queue { name: ${site}-x; forEach: shops; routers: shops }":             "a dot: write ${router}.x, without forEach",
 		"listener { port: 1 }":                                                  "and in a roster hubs, siteGroup, site and vhost",
 		"queue { name: shop2.x; routers: hubs }":                                "8: queue: 'shop2.x' belongs to the site shop2",
+		"queue { name: shop2/x; routers: hubs }":                                "8: queue: 'shop2/x' belongs to the site shop2",
+		"queue { name: shop2; routers: hubs }":                                  "8: queue: 'shop2' belongs to the site shop2",
 		"queueTemplate { prefix: shop2; routers: hubs }":                        "8: queueTemplate: 'shop2' belongs to the site shop2",
 		"queue { name: ${site}.x; forEach: shops; routers: hubs }":              "8: queue: 'shop1.x' belongs to the site shop1",
 		"queue { name: ${router}.t; forwardTo: takings.shop1; routers: shops }": "8: queue forwardTo: the site shop2 may not send to 'takings.shop1'",

@@ -2,7 +2,6 @@ package linkroute
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -120,8 +119,6 @@ func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 	return cfg, err
 }
 
-var errNotHosted = errors.New("a restricted edge router may route only senders to its sources and receivers from its targets, or else its hostedAddresses")
-
 // AddFor creates a link route that leads to one connection of any role, and lasts until that
 // connection closes (RT 3.6). It uses only Name, Pattern, Direction and Owner of cfg.
 func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error) {
@@ -147,10 +144,9 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 			Number: connection,
 			Opened: func(c *router.Conn) {
 				lr.ContainerID = c.ContainerID()
-				if c.MayRoute(lr.target.key) {
+				err = c.CheckRoute(lr.target.key)
+				if err == nil {
 					lr.opened(c)
-				} else {
-					err = errNotHosted
 				}
 			},
 			Closed: func(c *router.Conn) {

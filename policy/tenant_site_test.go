@@ -2,7 +2,7 @@ package policy
 
 import "testing"
 
-// CFG U2a: without a policy, a tenant's site may use and route its own space, and nothing else.
+// CFG U2a: without a policy, a tenant's site may use its own space, and nothing else.
 func TestRightsOfATenantsSite(t *testing.T) {
 	r, err := tenantRights(nil, "acme")
 	if err != nil || !r.DynamicLinkRoutes {

@@ -115,10 +115,6 @@ func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, sa
 	near := q.Attach
 	q.Attach = nil
 	q.Uplink = nil
-	if d != nil && d.Conn != nil && !d.Conn.principal().MayServeRoute(a, name) {
-		catalogConn{d.Conn}.NoteFailure(LinkRefused, "the edge router's link route is ignored for an address that its policy does not allow", name.String())
-		return nil, a
-	}
 	return d, near
 }
 

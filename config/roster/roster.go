@@ -53,6 +53,10 @@ type Group struct {
 // OwnNames is the item of an address list that matches the names of a site.
 const OwnNames = address.UserToken + ".*"
 
+// HostedNames is the address list of the names that a site may host: all whose first word is the site's
+// name. A link route needs them all, because its prefix treats dots and slashes alike (EDGE 4.7).
+const HostedNames = OwnNames + "," + address.UserToken + "/*," + address.UserToken
+
 // An Error refuses the attribute Attr of a roster's section.
 type Error struct{ Attr, Text string }
 
@@ -228,12 +232,12 @@ func (r *Roster) Members(word string) (ids []string, isGroup bool) {
 	return nil, false
 }
 
-// Owner returns the site to which the name of a queue or topic belongs, or nil.
+// Owner returns the site that has the name of a queue or topic among its [HostedNames], or nil.
 func (r *Roster) Owner(name string) *Site {
-	if first, _, hasMore := strings.Cut(name, "."); hasMore {
-		return r.Site(first)
+	if i := strings.IndexAny(name, "./"); i >= 0 {
+		name = name[:i]
 	}
-	return nil
+	return r.Site(name)
 }
 
 // Targets returns the items of the list of addresses to which the group's sites may send.

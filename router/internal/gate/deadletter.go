@@ -24,7 +24,7 @@ func (r *Rights) LacksDeadLetters(name, user string) bool {
 	if client == "" {
 		client = subscription
 	}
-	hasAllTopics := r.Sources.Has(topic, user) && who.allowsDeclaredWildcard(r.Sources, topic+queuelink.DeclaredMark+anyWord)
+	hasAllTopics := r.Sources.Has(topic, user) && who.allowsDeclaredWildcard(r.Sources, topic+queuelink.DeclaredMark+address.AnyWord)
 	return !hasAllTopics || (r.ClientIDs != nil && !r.ClientIDs.HasText(client, user))
 }
 

@@ -2,12 +2,10 @@ package gate
 
 import (
 	"cmp"
-	"crypto/rand"
 	"slices"
 	"strings"
 
 	"qdrouter/address"
-	"qdrouter/amqp"
 	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
@@ -34,9 +32,9 @@ func TrustOf(who Principal) Trust {
 		name = SiteSponsor(who.User)
 	}
 	switch {
-	case !may.Change || may.Scope != access.Network || !hasAllAfter(r.Sources, "", who.User):
+	case !may.Change || may.Scope != access.Network || !r.Sources.HasAll():
 		return Trust{confinement: name, sponsor: name}
-	case !who.UsesAll() || (r.Hosted != nil && !hasAllAfter(r.Hosted, "", who.User)):
+	case !who.UsesAll() || (r.Hosted != nil && !r.Hosted.HasAll()):
 		return Trust{confinement: name}
 	}
 	return Trust{}
@@ -51,17 +49,6 @@ func (t Trust) IsConfined() bool { return t.confinement != "" }
 // [directory.Source.Sponsor].
 func (t Trust) Sponsor() string { return t.sponsor }
 
-// anyWord is a word that no policy spells out, so that only a wildcard matches it.
-var anyWord = "\x00" + rand.Text()[:15]
-
-// hasAllAfter reports whether the list allows every name that starts with text. A pattern may
-// require a number of words, so it tests names of several lengths.
-func hasAllAfter(list *address.List, text, user string) bool {
-	return !slices.ContainsFunc([]int{0, 1, 2, 3, 32}, func(more int) bool {
-		return !list.Has(text+anyWord+strings.Repeat("/"+anyWord, more), user)
-	})
-}
-
 // hasTemplate reports whether the list has the names that a template's prefix matches. The prefix
 // is in normal form, which does not say how its words were separated: it is enough that the list
 // has them with dots, or with slashes.
@@ -71,17 +58,17 @@ func hasTemplate(list *address.List, prefix, user string) bool {
 		words = words[:i]
 	}
 	if len(words) == 0 {
-		return hasAllAfter(list, "", user)
+		return list.HasAll()
 	}
 	for i, word := range words {
 		if word == "*" {
-			words[i] = anyWord
+			words[i] = address.AnyWord
 		}
 	}
 	return slices.ContainsFunc([]string{".", "/"}, func(separator string) bool {
 		name := strings.Join(words, separator)
-		return list.Has(name, user) && hasAllAfter(list, name+"/", user) && hasAllAfter(list, name+".", user) &&
-			(!queuelink.IsOpenPrefix(name) || hasAllAfter(list, name, user))
+		return list.Has(name, user) && list.HasAllAfter(name+"/", user) && list.HasAllAfter(name+".", user) &&
+			(!queuelink.IsOpenPrefix(name) || list.HasAllAfter(name, user))
 	})
 }
 
@@ -143,46 +130,6 @@ func (who Principal) MayList(key directory.Key) bool {
 func (who Principal) MayHaveLinks(host queuelink.Host, name string) bool {
 	creator, _, _ := queuelink.ParseTemporaryName(name)
 	return name == "" || name == queuelink.AnyTopic || creator == host || who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: name})
-}
-
-// MayServeRoute reports whether the peer's link route may take a client's link. A restricted edge
-// router takes only links to the addresses that it may host.
-func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
-	if !who.Trust.IsConfined() {
-		return true
-	}
-	if a.Coordinator != nil {
-		name = address.NameOf(queuelink.Coordinator)
-	}
-	list, delivers := who.Rights.hostingLists()
-	if a.Role == amqp.RoleReceiver && a.Source != nil {
-		list = delivers
-	}
-	return list.Has(name.String(), who.User) || list.Has(strings.TrimPrefix(name.String(), string(who.Tenant)), who.User)
-}
-
-// MayRoute reports whether the peer may declare the link route key. A restricted edge router may
-// if its policy allows some link that the route matches.
-func (who Principal) MayRoute(key address.Key) bool {
-	if may := who.Permissions(); access.RoutesAgent(key) && (!may.Change || may.Scope != access.Network) {
-		return false
-	}
-	if who.Role == Client {
-		return who.mayRouteAsClient(key)
-	}
-	if !who.Trust.IsConfined() {
-		return true
-	}
-	sends, pattern, _ := key.Route()
-	list, delivers := who.Rights.hostingLists()
-	head, _ := pattern.Head()
-	head = address.Trim(strings.TrimPrefix(head, string(who.Tenant)))
-	if !sends && head != queuelink.AnyTopic {
-		list = delivers
-	}
-	return slices.ContainsFunc([]string{head, strings.ReplaceAll(head, ".", "/"), strings.ReplaceAll(head, "/", ".")}, func(start string) bool {
-		return list.Has(start, who.User) || list.Enters(address.Space(start+"/"), who.User) || list.Enters(address.Space(start+"."), who.User) || start == ""
-	})
 }
 
 // MayUseWaypoint reports whether a restricted edge router may ask to reach a queue by ordinary

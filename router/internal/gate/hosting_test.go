@@ -83,11 +83,10 @@ func TestHostingIsARightOfItsOwn(t *testing.T) {
 		{Rights{Hosted: policyList("q q::s")}, "true true true true"},
 		{Rights{Sources: policyList("q*"), Targets: policyList("q*"), Hosted: policyList("")}, "false false false false"},
 	} {
-		c, q := restrictedEdge(&tt.rights), address.NameOf("q")
-		got := fmt.Sprint(c.MayHaveLinks("E:b", "q"), c.MayHaveLinks("E:b", "q::s"), c.MayServeRoute(&amqp.Attach{Role: amqp.RoleSender}, q),
-			c.MayServeRoute(&amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{}}, q))
-		routes := fmt.Sprint(c.MayRoute(address.RouteKey(true, "q/#")), c.MayRoute(address.RouteKey(false, "q/#")))
-		if got != tt.want || !strings.HasSuffix(got, routes) || c.MayRoute(address.RouteKey(true, "$coordinator/#")) {
+		c := restrictedEdge(&tt.rights)
+		mayRoute := func(sends bool, p address.Pattern) bool { return c.CheckRoute(address.RouteKey(sends, p)) == nil }
+		got := fmt.Sprint(c.MayHaveLinks("E:b", "q"), c.MayHaveLinks("E:b", "q::s"), mayRoute(true, "q"), mayRoute(false, "q"))
+		if got != tt.want || mayRoute(true, "$coordinator/#") {
 			t.Errorf("got %s, want %s", got, tt.want)
 		}
 	}
@@ -99,21 +98,6 @@ func sourceList(items string) *Rights {
 
 func sourcePatterns(items string) *Rights {
 	return &Rights{Sources: address.NewPatternList(strings.Fields(items))}
-}
-
-// QUEUE 2.10
-func TestSourcesThatHaveEveryName(t *testing.T) {
-	for i, c := range []struct {
-		rights *Rights
-		want   bool
-	}{
-		{sourceList("*"), true}, {sourcePatterns("#"), true}, {sourcePatterns("* *.*.#"), true},
-		{sourceList("site/*"), false}, {sourcePatterns("*.*.*"), false}, {sourcePatterns("*.*.#"), false}, {sourcePatterns("* *.* *.*.* *.*.*.*"), false},
-	} {
-		if got := hasAllAfter(c.rights.Sources, "", "alice"); got != c.want {
-			t.Errorf("case %d: %v, want %v", i, got, c.want)
-		}
-	}
 }
 
 // QUEUE 2.10

@@ -123,7 +123,7 @@ func (s *statement) confineSubscriber() {
 func (s *statement) checkClaim() bool {
 	claim, host, ok := queuelink.ParseIDClaim(s.attach.Properties)
 	if ok && s.Trust.IsConfined() {
-		if claim.Tenant != "" && !hasAllAfter(s.Rights.Sources, claim.Tenant, s.User) {
+		if claim.Tenant != "" && !s.Rights.Sources.HasAllAfter(claim.Tenant, s.User) {
 			return false
 		}
 		claim.User = fmt.Sprintf("\x00%x", sha256.Sum256([]byte(s.Trust.confinement+"\x00"+claim.User)))

@@ -143,24 +143,6 @@ func CheckLooks(applicationProperties amqp.Raw) *amqp.Error {
 	return refusal
 }
 
-// mayRouteAsClient reports whether the pattern of a client's own link route matches only addresses that
-// its group may use. A client that may change the router could create any route.
-func (who Principal) mayRouteAsClient(key address.Key) bool {
-	if who.Rights == nil || who.Permissions().Change {
-		return true
-	}
-	sends, pattern, _ := key.Route()
-	list := who.Rights.Targets
-	if sends {
-		list = who.Rights.Sources
-	}
-	own := strings.TrimPrefix(string(pattern), strings.ReplaceAll(string(who.Tenant), "/", "."))
-	if strings.ContainsAny(own, "*#") {
-		return hasTemplate(list, own, who.User)
-	}
-	return list.Has(own, who.User) || list.Has(strings.ReplaceAll(own, ".", "/"), who.User)
-}
-
 // checkOverhearing refuses a client's receiver for the traffic of an edge router, which includes the
 // requests to its agent, unless the client may change the network.
 func (who Principal) checkOverhearing(home *address.Home, a *amqp.Attach, name address.Name) *Denial {

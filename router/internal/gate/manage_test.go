@@ -87,16 +87,16 @@ func TestRequestsThatOnlyLook(t *testing.T) {
 
 // A client's own link route needs no grant, but must not reach beyond the client's addresses.
 func TestLinkRoutesOfAClientWithoutAGrant(t *testing.T) {
-	who := Principal{Rights: &Rights{Sources: address.NewList([]string{"jobs*", "one/two"}), Targets: policyList("*")}}
-	for pattern, allowed := range map[string]bool{"jobs": true, "jobs.#": true, "one.two": true, "one.#": false, "payroll": false, "#": false, "*.jobs": false} {
-		if got := who.MayRoute(address.RouteKey(true, address.Pattern(pattern))); got != allowed {
+	who := Principal{Rights: &Rights{Sources: address.NewList([]string{"jobs*", "one/two", "one.two", "half/spelled"}), Targets: policyList("*")}}
+	for pattern, allowed := range map[string]bool{"jobs": true, "jobs.#": true, "one.two": true, "half.spelled": false, "one.#": false, "payroll": false, "#": false, "*.jobs": false} {
+		if got := who.CheckRoute(address.RouteKey(true, address.Pattern(pattern))) == nil; got != allowed {
 			t.Errorf("senders to %s: allowed %t", pattern, got)
 		}
 	}
 	all := policyList("*")
 	unmanaging := Principal{Role: Edge, Rights: &Rights{Sources: all, Targets: all, NamesManagement: true, ManagementScope: amqp.Some(access.None)}}
 	for _, who := range []Principal{{}, unmanaging} {
-		if who.MayRoute(address.RouteKey(true, access.Agent)) {
+		if who.CheckRoute(address.RouteKey(true, access.Agent)) == nil {
 			t.Errorf("%+v may take the requests for the router's agent", who)
 		}
 	}

@@ -43,7 +43,7 @@ func (who Principal) CheckSend(home *address.Home, written string) (address.Name
 
 // HasLimitedTargets reports whether there is an address to which the peer may not send.
 func (who Principal) HasLimitedTargets() bool {
-	return who.Tenant != "" || (who.Rights != nil && !hasAllAfter(who.Rights.Targets, "", who.User))
+	return who.Tenant != "" || (who.Rights != nil && !who.Rights.Targets.HasAll())
 }
 
 // MaySendTo reports whether the peer may send to a network-wide name.

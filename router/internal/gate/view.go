@@ -13,7 +13,7 @@ import (
 // with a view always has a sponsor.
 func (who Principal) View() (v directory.View, isLimited bool) {
 	r := who.Rights
-	if r == nil || hasAllAfter(r.Sources, "", who.User) || !who.HasLimitedTargets() || who.Permissions().Scope == access.Network {
+	if r == nil || r.Sources.HasAll() || !who.HasLimitedTargets() || who.Permissions().Scope == access.Network {
 		return v, false
 	}
 	topics := r.Sources.Topics() // a site recognizes a declared subscription by its topic

@@ -19,6 +19,7 @@ func TestSiteOfATenant(t *testing.T) {
 		"with all addresses":    under(`"sources": "*", "targets": "*"`),
 		"with tenant's changes": under(`"sources": "*", "targets": "*", "allowManagementChanges": true`),
 		"with all patterns":     under(`"sourcePattern": "#", "targetPattern": "#"`),
+		"with longer patterns":  under(`"sourcePattern": "*.#", "targetPattern": "*, *.*.#"`),
 		"with full addresses":   under(`"sources": "acme/*", "targets": "acme/*, _topo/*", "managementScope": "none"`),
 	} {
 		Simulated(t, name, func(t *Simulation) {

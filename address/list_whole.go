@@ -1,0 +1,91 @@
+package address
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+)
+
+// This file decides whether a list allows a whole set of addresses: all that start with a text, or
+// all that a pattern matches.
+
+// AnyWord is a word that no policy spells out, so that only a wildcard matches it.
+var AnyWord = "\x00" + rand.Text()[:15]
+
+// HasAll reports whether the list allows every address.
+func (l *List) HasAll() bool { return l.HasAllAfter("", "") }
+
+// HasAllAfter reports whether the list allows a user every address that starts with text. A pattern
+// may require a number of words, so it tests addresses of several lengths.
+func (l *List) HasAllAfter(text, user string) bool {
+	return !slices.ContainsFunc([]int{0, 1, 2, 3, 32}, func(more int) bool {
+		return !l.Has(text+AnyWord+strings.Repeat("/"+AnyWord, more), user)
+	})
+}
+
+// Narrowed returns a list that has the item to instead of every address. A list of patterns loses
+// its other items too. If l does not allow every address, the result is l, and ok is false.
+func (l *List) Narrowed(to string) (_ *List, ok bool) {
+	if !l.HasAll() {
+		return l, false
+	}
+	var others []string
+	if !l.patterns {
+		others = slices.DeleteFunc(slices.Clone(l.items), func(item string) bool { return NewList([]string{item}).HasAll() })
+	}
+	return NewList(append(others, to)), true
+}
+
+// maxMissing is the number of items at which [List.Missing] stops searching, because each word of a
+// pattern doubles the number of its spellings.
+const maxMissing = 6
+
+// Missing returns items that the list would need to allow a user every address that a pattern
+// matches, or nil if it allows them all. A pattern matches its words with a dot or a slash between
+// them, whereas a list of addresses compares bytes, and so needs each spelling. Addresses with an
+// empty word, such as "a..b", are not considered. In a list of patterns, one item must suffice.
+func (l *List) Missing(p Pattern, user string) (items []string) {
+	words := p.normalTokens()
+	switch {
+	case l.HasAll():
+		return nil
+	case l != nil && l.patterns:
+		if l.hasPattern(words, user) {
+			return nil
+		}
+		return []string{strings.Join(words, ".")}
+	case len(words) == 0 || isWildcard(words[0]):
+		return []string{"*"}
+	}
+	// visit checks the addresses that have the words of start, as it spells them, and then rest.
+	var visit func(start string, rest []string)
+	visit = func(start string, rest []string) {
+		mayEnd := len(rest) == 0 || slices.Equal(rest, []string{"#"})
+		if mayEnd && !l.Has(start, user) {
+			items = append(items, start)
+		}
+		for _, next := range []string{start + ".", start + "/"} {
+			switch {
+			case len(rest) == 0, len(items) >= maxMissing, l.HasAllAfter(next, user):
+			case isWildcard(rest[0]):
+				items = append(items, next+"*")
+			default:
+				visit(next+rest[0], rest[1:])
+			}
+		}
+	}
+	visit(words[0], words[1:])
+	return items
+}
+
+// hasPattern reports whether an item of a list of patterns matches every address that the words of
+// another pattern match. An item with a user's name of several words does not, because it allows
+// only that spelling of the name.
+func (l *List) hasPattern(words []string, user string) bool {
+	text := strings.Join(words, ".")
+	if len(words) == 1 && !isWildcard(text) {
+		return l.Has(text, user)
+	}
+	exact, ok := l.Covers(Pattern(text), user)
+	return ok && !strings.ContainsAny(text[:exact], separators)
+}

@@ -1,0 +1,68 @@
+package gate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/internal/access"
+	"qdrouter/internal/queuelink"
+)
+
+// This file decides which link routes a peer may create for its own connection (EDGE 4.7).
+
+var errRoutesAgent = errors.New("a link route for " + access.Agent + " needs the right to change the whole network")
+
+// CheckRoute returns an error unless the peer may create the link route key. Every router of the
+// network gives a route all links that its pattern matches, so a restricted peer needs the right to
+// each of those addresses. A client that may change the router could create any route.
+func (who Principal) CheckRoute(key address.Key) error {
+	may := who.Permissions()
+	if access.RoutesAgent(key) && (!may.Change || may.Scope != access.Network) {
+		return errRoutesAgent
+	}
+	isRestrictedClient := who.Role == Client && who.Rights != nil && !may.Change
+	if !isRestrictedClient && !who.Trust.IsConfined() {
+		return nil
+	}
+	sends, pattern, _ := key.Route()
+	words := pattern.Tokens()
+	if tenant := address.Pattern(who.Tenant).Tokens(); len(words) > len(tenant) && slices.Equal(words[:len(tenant)], tenant) {
+		words = words[len(tenant):] // a tenant's rights omit its space
+	}
+	if len(words) == 2 && words[1] == "#" && slices.Contains(singleAddresses, words[0]) {
+		words = words[:1]
+	}
+	own := address.Pattern(strings.Join(words, "."))
+	takesUnsubscribes := !sends && address.ShapeOfPattern(own).Meets(address.ShapeOfName(queuelink.AnyTopic))
+	if takesUnsubscribes { // that needs the address among the sources, as it does for the client
+		if err := who.checkRouted(pattern, queuelink.AnyTopic, true); err != nil || own == queuelink.AnyTopic {
+			return err
+		}
+	}
+	return who.checkRouted(pattern, own, sends)
+}
+
+// singleAddresses are reserved words that no address continues, so that as a prefix each needs only
+// the right to itself.
+var singleAddresses = []string{queuelink.Coordinator, queuelink.AnyTopic, access.Agent}
+
+// checkRouted returns an error that names the link route and the missing items, unless the peer may
+// serve all addresses that match a pattern. receives is true if the peer would get their messages.
+func (who Principal) checkRouted(route, addresses address.Pattern, receives bool) error {
+	list, setting := who.Rights.Targets, "targets"
+	switch {
+	case who.Role != Client && who.Rights.Hosted != nil:
+		list, setting = who.Rights.Hosted, "hostedAddresses"
+	case receives:
+		list, setting = who.Rights.Sources, "sources"
+	}
+	if missing := list.Missing(addresses, who.User); missing != nil {
+		return fmt.Errorf("the link route '%s' needs '%s' among the %s of %s, because it matches those addresses",
+			route, strings.Join(missing, ", "), setting, cmp.Or(who.Rights.Group, "the user"))
+	}
+	return nil
+}

@@ -1,0 +1,74 @@
+package gate
+
+import (
+	"strings"
+	"testing"
+
+	"qdrouter/address"
+)
+
+// EDGE 4.7: a restricted peer needs the right to every address that its link route matches.
+func TestLinkRouteLiesWithinTheRights(t *testing.T) {
+	const in, out = true, false
+	all := policyList("*")
+	site := restrictedEdge
+	withUser := func(user string, who Principal) Principal {
+		who.User = user
+		return who
+	}
+	for _, tt := range []struct {
+		who     Principal
+		sends   bool
+		pattern address.Pattern
+		needs   string // "" if the route is accepted
+	}{
+		{site(sourceList("acme/*")), in, "#", "'*' among the sources"},
+		{site(sourceList("acme/*")), in, "*/ext/#", "'*' among the sources"},
+		{site(sourceList("acme/*")), in, "globex/#", "'globex, globex.*, globex/*' among the sources"},
+		{site(sourceList("acme/*")), in, "acme/#", "'acme, acme.*' among the sources"},
+		{site(sourceList("acme/*")), in, "acme/*/q", "'acme.*' among the sources"},
+		{site(sourceList("acme/*")), in, "acme/eu/#", "'acme.eu, acme.eu.*, acme.eu/*' among the sources"},
+		{site(sourceList("acme/*")), in, "acme/eu", "'acme.eu' among the sources"},
+		{site(sourceList("acme/* acme.eu*")), in, "acme/eu/#", ""},
+		{site(sourceList("acme/* acme.eu*")), in, "acme.eu.a.*.b", ""},
+		{site(sourceList("acme/* acme.eu*")), out, "acme/eu", "'acme.eu, acme/eu' among the targets"},
+		{site(sourceList("shop.*")), in, "shop/#", "'shop, shop/*' among the sources"},
+		{site(sourceList("shop*")), in, "shop/#", ""},
+		{site(sourceList("shop shop.* shop/*")), in, "shop/#", ""},
+		{site(sourceList("shop.* shop/*")), in, "shop.#.*", ""},
+		{site(sourceList("shop")), in, "shop", ""},
+		{site(sourceList("shop")), in, "shop/#", "'shop.*, shop/*' among the sources"},
+		{site(sourceList("other")), in, address.Pattern(strings.Repeat("a.", 60) + "*"), "'a.a.a."},
+
+		{site(sourcePatterns("shop.#")), in, "shop/#", ""},
+		{site(sourcePatterns("shop.#")), in, "shop/eu/*/q", ""},
+		{site(sourcePatterns("shop.*")), in, "shop/#", "'shop.#' among the sources"},
+		{site(sourcePatterns("#.orders")), in, "*/orders", ""},
+		{site(sourcePatterns("#.orders")), in, "*/orders/#", "'*.orders.#' among the sources"},
+		{site(sourcePatterns("${user}.#")), in, "shop/#", ""},
+		{withUser("a.b", site(sourcePatterns("${user}.*"))), in, "a.b.c", "'a.b.c' among the sources"},
+
+		{site(&Rights{Sources: all, Targets: all, Hosted: policyList("shop*")}), in, "#", "'*' among the hostedAddresses"},
+		{site(&Rights{Hosted: policyList("${user} ${user}.* ${user}/*")}), out, "shop/#", ""},
+		{site(&Rights{Sources: all}), in, "#", ""},
+
+		{site(sourceList("$coordinator")), in, "$coordinator/#", ""},
+		{site(sourceList("shop*")), in, "$coordinator/#", "'$coordinator' among the sources"},
+		{site(sourceList("$subscription")), out, "$subscription/#", ""},
+		{site(&Rights{Targets: all}), out, "$subscription/#", "'$subscription' among the sources"},
+		{site(&Rights{Targets: all}), out, "#", "'$subscription' among the sources"},
+		{site(sourceList("$subscription")), out, "#", "'*' among the targets"},
+
+		{Principal{Role: Edge}, in, "#", ""},
+		{Principal{Rights: sourceList("site/*")}, in, "site/jobs", "'site.jobs' among the sources"},
+		{Principal{Rights: sourceList("jobs*"), Tenant: "acme.eu/"}, in, "acme.eu/jobs/#", ""},
+		{Principal{Rights: sourceList("jobs*"), Tenant: "acme/"}, in, "acme/#", "'*' among the sources"},
+		{Principal{Rights: sourceList("jobs*"), IsManager: true}, in, "#", ""},
+	} {
+		err := tt.who.CheckRoute(address.RouteKey(tt.sends, tt.pattern))
+		want := "the link route '" + string(tt.pattern) + "' needs " + tt.needs
+		if (err == nil) != (tt.needs == "") || (err != nil && !strings.HasPrefix(err.Error(), want)) {
+			t.Errorf("%s, for senders %t: got %v, want the need %q", tt.pattern, tt.sends, err, tt.needs)
+		}
+	}
+}
