@@ -27,6 +27,15 @@ func confineToTenant(o *router.Opening, a router.Admission) router.Admission {
 	return a
 }
 
+// SiteScope returns the management scope of an edge router whose group has a grant and the given rights.
+// multiTenant is the setting of its listener. The scope tenant counts as none, because an edge router has no space.
+func SiteScope(given *router.Rights, multiTenant bool) access.Scope {
+	if multiTenant {
+		given, _ = tenantRights(given, "any") // the scope does not depend on the tenant's name
+	}
+	return given.ScopeOutsideTenants()
+}
+
 // tenantRights returns the rights of a tenant's edge router. given are those of its group, or nil without a policy.
 func tenantRights(given *router.Rights, tenant string) (*router.Rights, error) {
 	space, err := address.NewSpace(tenant)

@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 	"qdrouter/internal/bearer"
 	"qdrouter/policy"
 	"qdrouter/router"
@@ -153,8 +154,8 @@ func (l listenerSummary) manage() string {
 		who = append(who, ownAccountText)
 	}
 	switch {
-	case len(who) > 0 && e.Str("role") == "edge" && e.Bool("multiTenant"):
-		return strings.Join(who, "; ") + "; but no site whose group has all addresses and lacks a managementScope"
+	case l.policy != nil && e.Str("role") == "edge":
+		return cmp.Or(strings.Join(who, "; "), "no site: that needs a group with managementScope network or router, allowDynamicSource and $management among its targets")
 	case l.policy != nil:
 		return cmp.Or(strings.Join(who, "; "), "no client: that needs a group with managementScope, allowDynamicSource and $management among its targets")
 	case len(who) == 0:
@@ -171,14 +172,20 @@ func (l listenerSummary) canManageAs(user string) bool {
 	hasLogin := passwords || tokens || settings.SASLPlugin != "" || strings.Contains(strings.ToUpper(settings.SASLMechanisms), sasl.External)
 	switch {
 	case user == "*":
-		return l.policy == nil || slices.ContainsFunc(l.policy.Groups(l.e.Str("policyVhost")), func(r *router.Rights) bool { return r.ReachesAgent("") })
+		return l.policy == nil || slices.ContainsFunc(l.policy.Groups(l.e.Str("policyVhost")), func(r *router.Rights) bool { return l.reachesAgent(r, "") })
 	case isAnonymous && settings.AuthenticatePeer, !isAnonymous && !hasLogin:
 		return false
 	case l.policy == nil:
 		return true
 	}
 	rights := l.policy.RightsOf(cmp.Or(l.e.Str("policyVhost"), l.e.Str("host")), user)
-	return (rights == nil && tokens && !isAnonymous) || (rights != nil && rights.ReachesAgent(user)) // a token may select a group
+	return (rights == nil && tokens && !isAnonymous) || (rights != nil && l.reachesAgent(rights, user)) // a token may select a group
+}
+
+// reachesAgent reports whether a user of a group can change the router through the listener, given a grant.
+func (l listenerSummary) reachesAgent(r *router.Rights, user string) bool {
+	isSiteWithoutScope := l.e.Str("role") == "edge" && policy.SiteScope(r, l.e.Bool("multiTenant")) == access.None
+	return r.ReachesAgent(user) && !isSiteWithoutScope
 }
 
 func describeUsers(managers []string) string {
@@ -201,7 +208,7 @@ func (l listenerSummary) managingGroups() (names []string) {
 		return nil
 	}
 	for _, r := range l.policy.Groups(l.e.Str("policyVhost")) {
-		if (r.NamesManagement || (r.ListsAgent && l.e.Str("role") != "edge")) && r.ReachesAgent("") {
+		if (r.NamesManagement || (r.ListsAgent && l.e.Str("role") != "edge")) && l.reachesAgent(r, "") {
 			names = append(names, r.Group)
 		}
 	}

@@ -308,7 +308,14 @@ func TestUserIDMustBeTheLoginWithoutAPolicy(t *testing.T) {
 func TestCheckSaysWhoMayConnectAndManage(t *testing.T) {
 	t.Parallel()
 	policy := defaultVhost(groupOf("app", `"targets": "*"`), groupOf("ops", `"targets": "$management"`))
+	const all = `"sources": "*", "targets": "*", `
+	tenants := groupOf("tenants", all+`"managementScope": "tenant"`)
+	sites := defaultVhost(tenants, groupOf("changers", all+`"allowManagementChanges": true`), groupOf("ops", all+`"managementScope": "network"`))
+	const edge = "role: edge\nauthenticatePeer: yes"
 	for _, tt := range []struct{ listener, policy, connect, manage string }{
+		{edge, defaultVhost(tenants), "as a router", "no site: that needs"},
+		{edge + "\nmultiTenant: yes", sites, "as a router", "group 'ops' of vhost '$default'$"},
+		{edge, defaultVhost(tenants, groupOf("changers", all+`"allowManagementChanges": true`)), "as a router", "group 'changers' of vhost '$default'$"},
 		{"port: 1", "", "any client, without a login, from any machine", "no client, but all have read-only access"},
 		{"host: 127.0.0.1", "", "from this machine", "root and the router's account, on loopback and without a login (a local proxy"},
 		{"host: 127.0.0.1", policy, "if the policy admits it", "group 'ops' of vhost '$default'$"},

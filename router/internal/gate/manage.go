@@ -61,6 +61,9 @@ func (r *Rights) allowed(space address.Space) access.Permissions {
 	return p
 }
 
+// ScopeOutsideTenants returns the management scope of a peer that has a grant and no address space.
+func (r *Rights) ScopeOutsideTenants() access.Scope { return r.allowed("").Scope }
+
 // ManagesNetwork is [Principal.ManagesNetwork] for a user of a group.
 func (r *Rights) ManagesNetwork(user string) bool {
 	return Principal{Rights: r, User: user}.ManagesNetwork()
