@@ -61,6 +61,9 @@ func (r *Rights) allowed(space address.Space) access.Permissions {
 	return p
 }
 
+// ScopeOutsideTenants returns the management scope of a peer that has a grant and no address space.
+func (r *Rights) ScopeOutsideTenants() access.Scope { return r.allowed("").Scope }
+
 // ManagesNetwork is [Principal.ManagesNetwork] for a user of a group.
 func (r *Rights) ManagesNetwork(user string) bool {
 	return Principal{Rights: r, User: user}.ManagesNetwork()
@@ -141,24 +144,6 @@ func CheckLooks(applicationProperties amqp.Raw) *amqp.Error {
 		refusal = nil
 	}
 	return refusal
-}
-
-// mayRouteAsClient reports whether the pattern of a client's own link route matches only addresses that
-// its group may use. A client that may change the router could create any route.
-func (who Principal) mayRouteAsClient(key address.Key) bool {
-	if who.Rights == nil || who.Permissions().Change {
-		return true
-	}
-	sends, pattern, _ := key.Route()
-	list := who.Rights.Targets
-	if sends {
-		list = who.Rights.Sources
-	}
-	own := strings.TrimPrefix(string(pattern), strings.ReplaceAll(string(who.Tenant), "/", "."))
-	if strings.ContainsAny(own, "*#") {
-		return hasTemplate(list, own, who.User)
-	}
-	return list.Has(own, who.User) || list.Has(strings.ReplaceAll(own, ".", "/"), who.User)
 }
 
 // checkOverhearing refuses a client's receiver for the traffic of an edge router, which includes the
