@@ -33,9 +33,11 @@ type history struct {
 }
 
 // A dropHistory counts the dropped messages whose reason no other counter of the node shows.
+// It also says where the discarded messages that were not dropped went.
 type dropHistory struct {
 	expired, rejected, deliveryLimit int64 // dropped because the queue has no address for them
 	missed, presettled, damaged      int64
+	rejectedTo, expiredTo            destination
 }
 
 func (n *node) drops() *dropHistory {

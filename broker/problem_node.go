@@ -310,7 +310,8 @@ func (j *judgement) losses() {
 		who, cause := j.rejecter()
 		to := j.n.deadLetterAddress(j.k)
 		severity := max(problem.Warning, onlyIf(to == "", problem.Critical))
-		report(who, problem.MessagesRejected, "rejected", severity, t.Rejected, t.Current.Rejected, "were rejected"+cause, j.fate("deadLetterAddress", to))
+		fate := j.fate(queue.DeadLettered, "deadLetterAddress", to, t.Rejected, t.RejectedDropped)
+		report(who, problem.MessagesRejected, "rejected", severity, t.Rejected, t.Current.Rejected, "were rejected"+cause, fate)
 	}
 	if t.Expired > 0 {
 		planned := d.ExpiryAddress != "" || d.SetsTTL() // expiry is intended in a delay queue or a dead-letter queue
@@ -318,7 +319,8 @@ func (j *judgement) losses() {
 		if stale > 0 {
 			what += fmt.Sprintf(", and %d had already expired on arrival (absolute-expiry-time)", stale)
 		}
-		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.Expired, t.Current.Expired, what, j.fate("expiryAddress", d.ExpiryAddress))
+		fate := j.fate(queue.Expired, "expiryAddress", d.ExpiryAddress, t.Expired, t.ExpiredDropped)
+		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.Expired, t.Current.Expired, what, fate)
 		if stale > t.Expired/2 {
 			j.advise("compare the sender's clock with the router's, and check the expiry time that it sets")
 		}
@@ -359,10 +361,6 @@ func (j *judgement) rejecter() (*ConsumerInfo, string) {
 		return nil, fmt.Sprintf(" or failed too often (maxDeliveryAttempts %d)", attempts)
 	}
 	return nil, ""
-}
-
-func (j *judgement) fate(setting, to string) string {
-	return problem.DiscardText(setting, to, j.recent.Lost > 0)
 }
 
 func (j *judgement) forwarding() {

@@ -42,7 +42,8 @@ func (n *node) totalTraffic(k *core) (_ traffic.Counts, ok bool) {
 		Arrivals: traffic.Arrivals{Offered: int32(a.Offered) - count(problem.FateArriving) - count(problem.FateUncommitted), // parked and uncommitted messages have no result yet
 			Refused: int32(h.refused), Duplicates: count(problem.FateDuplicate), Unmatched: int32(h.unmatched)},
 		Departures: traffic.Departures{Delivered: count(problem.FateDelivered) + count(problem.FateReplaced) + count(problem.FateMoved), Rejected: count(problem.FateDeadLettered),
-			Expired: count(problem.FateExpired), Displaced: count(problem.FateDropped), Lost: int32(n.discards.undeliverable), Stale: int32(h.stale)},
+			Expired: count(problem.FateExpired), Displaced: count(problem.FateDropped), Lost: int32(n.discards.undeliverable), Stale: int32(h.stale),
+			RejectedDropped: int32(a.Drops[problem.DropRejected] + a.Drops[problem.DropDeliveryLimit]), ExpiredDropped: int32(a.Drops[problem.DropExpired])},
 	}, true
 }
 

@@ -69,19 +69,6 @@ func SubscriptionLabel(queue, name, client string, declared bool) string {
 	return "subscription " + name + " of client " + client
 }
 
-// DiscardText says what became of a queue's discarded messages. setting names their destination's
-// setting, such as deadLetterAddress, and to is its value. someLost means that not all messages
-// reached the destination.
-func DiscardText(setting, to string, someLost bool) string {
-	switch {
-	case to == "":
-		return "they were dropped, because it has no " + setting
-	case someLost:
-		return "its " + setting + " is " + to
-	}
-	return "they were moved to " + to
-}
-
 // LooksLikeWildcard reports whether a topic's name has a word that some broker takes for a
 // wildcard.
 func LooksLikeWildcard(name string) bool {

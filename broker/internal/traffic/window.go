@@ -25,11 +25,15 @@ type Arrivals struct{ Offered, Refused, Duplicates, Unmatched int32 }
 
 // Departures counts the messages that have left a queue. Lost are the rejected or expired messages
 // that their dead-letter or expiry queue has refused, and Stale those that had expired on arrival.
-type Departures struct{ Delivered, Rejected, Expired, Displaced, Lost, Stale int32 }
+type Departures struct {
+	Delivered, Rejected, Expired, Displaced, Lost, Stale int32
+	RejectedDropped, ExpiredDropped                      int32 // those of Rejected and Expired for which the queue had no address
+}
 
 func (t Counts) minus(u Counts) Counts {
 	return Counts{Arrivals{t.Offered - u.Offered, t.Refused - u.Refused, t.Duplicates - u.Duplicates, t.Unmatched - u.Unmatched},
-		Departures{t.Delivered - u.Delivered, t.Rejected - u.Rejected, t.Expired - u.Expired, t.Displaced - u.Displaced, t.Lost - u.Lost, t.Stale - u.Stale}}
+		Departures{t.Delivered - u.Delivered, t.Rejected - u.Rejected, t.Expired - u.Expired, t.Displaced - u.Displaced, t.Lost - u.Lost, t.Stale - u.Stale,
+			t.RejectedDropped - u.RejectedDropped, t.ExpiredDropped - u.ExpiredDropped}}
 }
 
 // Left returns the number of messages that have left the queue.
