@@ -184,16 +184,23 @@ func (m *Member) Status() Status {
 	return s
 }
 
-// Members returns the last known status of every member, including this one.
+// Members returns the last known status of every member, including this one. A peer whose last
+// answer was that of an earlier term's leader is silent, because another member may be the leader now.
 func (m *Member) Members() []Status {
-	list := m.lastKnownStatuses()
-	for i := range list {
-		if list[i].Member == m.opt.Member {
-			list[i] = m.Status()
-			return list
+	list, self := m.lastKnownStatuses(), m.Status()
+	isListed := false
+	for i, s := range list {
+		switch {
+		case s.Member == self.Member:
+			list[i], isListed = self, true
+		case s.State == Active && s.Term < self.Term && s.sameCluster(&self):
+			list[i] = Status{Member: s.Member, Address: s.Address, Version: s.Version, State: Silent, Why: "it has not answered since its term as the leader ended"}
 		}
 	}
-	return append(list, m.Status()) // this member was removed, or has not joined yet
+	if !isListed { // this member was removed, or has not joined yet
+		list = append(list, self)
+	}
+	return list
 }
 
 // lastKnownStatuses returns the last status that each member reported. This member's own entry is

@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"slices"
+	"time"
 )
 
 // Statuses of cluster members, as management reports them.
@@ -13,6 +14,8 @@ const (
 	statusSilent  = "SILENT"
 )
 
+func isInSync(status string) bool { return status == statusLeader || status == statusReady }
+
 // A clusterReport is a cluster as one of its members sees it.
 type clusterReport struct {
 	router, member   string // the author of the report
@@ -20,13 +23,14 @@ type clusterReport struct {
 	status, reason   string
 	term             int64
 	members          []memberRow
+	at               time.Time
 }
 
-func clusterReports(router string, t storageTables) (reports []clusterReport) {
+func clusterReports(router string, t storageTables, at time.Time) (reports []clusterReport) {
 	t.forEach("brokerCluster", func(r record) {
 		c := clusterReport{
 			router: router, member: r.text("memberID"), name: r.text("name"), id: r.text("clusterID"), broker: r.text("broker"),
-			status: r.text("status"), reason: r.text("reason"), term: r.number("term"),
+			status: r.text("status"), reason: r.text("reason"), term: r.number("term"), at: at,
 		}
 		t.forEach("brokerMember", func(m record) {
 			if m.text("cluster") == c.name {
@@ -69,12 +73,11 @@ func mergeClusters(routers map[string]*storage, down map[string]bool) []*cluster
 	return clusters
 }
 
-// mergeCluster describes a cluster from its best informed member: the current leader, one of its followers, or else any that responds.
+// mergeCluster describes a cluster from its best informed member. Among the responding members of the newest term, that is the leader,
+// one of its followers, or else any. A member is in sync only if its own later report does not deny it.
 func mergeCluster(reports []*clusterReport, down map[string]bool) *clusterRow {
 	rank := func(c *clusterReport) int {
 		switch {
-		case down[c.router]:
-			return 0
 		case c.status == statusLeader:
 			return 3
 		case c.status == statusReady || c.status == statusCatchUp:
@@ -82,8 +85,12 @@ func mergeCluster(reports []*clusterReport, down map[string]bool) *clusterRow {
 		}
 		return 1
 	}
-	best := slices.MaxFunc(reports, func(a, b *clusterReport) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.term, b.term))
+	responding := slices.DeleteFunc(slices.Clone(reports), func(c *clusterReport) bool { return down[c.router] })
+	if len(responding) == 0 {
+		responding = reports
+	}
+	best := slices.MaxFunc(responding, func(a, b *clusterReport) int {
+		return cmp.Or(cmp.Compare(a.term, b.term), cmp.Compare(rank(a), rank(b)))
 	})
 	c := &clusterRow{
 		Key: cmp.Or(best.id, best.router+"/"+best.name), Name: best.name, Broker: best.broker, Term: best.term, Reason: best.reason, Members: []memberRow{},
@@ -91,7 +98,11 @@ func mergeCluster(reports []*clusterReport, down map[string]bool) *clusterRow {
 	}
 	for _, m := range best.members {
 		if i := slices.IndexFunc(reports, func(r *clusterReport) bool { return r.member == m.ID }); i >= 0 {
-			m.Router = reports[i].router // the others do not report the router of a silent member
+			own := reports[i]
+			m.Router = own.router // the others do not report the router of a silent member
+			if isInSync(m.Status) && !isInSync(own.status) && own.at.After(best.at) {
+				m.Status, m.Reason = own.status, own.reason
+			}
 		}
 		if down[best.router] {
 			m.Status, m.Reason = statusSilent, ""
