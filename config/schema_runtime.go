@@ -117,6 +117,10 @@ var runtimeTypes = []EntityType{
 				Description: "why messages for the address are blocked at this router, in the format of blockedReason in router.link. Null if none are blocked"},
 			{Name: "account", Type: Map, Wire: "map", Nullable: true, New: true,
 				Description: "messages that clients of this router have offered to an ordinary address, and their outcomes, in the format of a queue's account"},
+			{Name: "deliveriesFromClients", Type: Integer, Wire: "ulong", Graph: true, New: true,
+				Description: "number of messages that this router's clients have sent. It leaves out other routers and the broker of a waypoint, so a sum over routers counts each message once"},
+			{Name: "deliveriesToClients", Type: Integer, Wire: "ulong", Graph: true, New: true,
+				Description: "number of deliveries to this router's clients, counted like deliveriesFromClients"},
 		},
 	},
 	{

@@ -10,7 +10,7 @@ var addressColumns = columns[router.AddressInfo]{
 	"identity":                        func(d *router.AddressInfo) any { return d.Key },
 	"key":                             func(d *router.AddressInfo) any { return d.Key },
 	"type":                            func(*router.AddressInfo) any { return longAddress },
-	"distribution":                    func(d *router.AddressInfo) any { return d.Distribution.String() },
+	"distribution":                    addressDistribution,
 	"inProcess":                       func(d *router.AddressInfo) any { return d.InProcess },
 	"subscriberCount":                 func(d *router.AddressInfo) any { return d.Subscribers },
 	"remoteCount":                     func(d *router.AddressInfo) any { return d.Remotes },
@@ -29,6 +29,15 @@ var addressColumns = columns[router.AddressInfo]{
 	"priority":                        func(d *router.AddressInfo) any { return d.Priority },
 	"blockedReason":                   func(d *router.AddressInfo) any { return blockedReason(d.Blocked()) },
 	"account":                         addressAccount,
+	"deliveriesFromClients":           func(d *router.AddressInfo) any { return d.FromClients.Load() },
+	"deliveriesToClients":             func(d *router.AddressInfo) any { return d.ToClients.Load() },
+}
+
+func addressDistribution(d *router.AddressInfo) any {
+	if d.Unused {
+		return nil
+	}
+	return d.Distribution.String()
 }
 
 func addressAccount(d *router.AddressInfo) any {
@@ -40,7 +49,12 @@ func addressAccount(d *router.AddressInfo) any {
 	return accountMap(a)
 }
 
-func addressRows(a *Agent, from viewer) table { return a.shownAddresses(from) }
+func addressRows(a *Agent, from viewer) table {
+	if from.omitDerived && from.wantsClientCounts {
+		return &snapshot[router.AddressInfo]{a.core.AddressesWithUnused(), addressColumns}
+	}
+	return a.shownAddresses(from)
+}
 
 // readAddress answers READ: name and identity are both the address key, and a
 // request with neither is not found (MG 4.1).

@@ -24,6 +24,7 @@ type batch struct {
 	second    uint32        // now, in whole seconds
 	nonce     uint32        // stamps the messages of one read that go to queues; 0 = not drawn yet (QUEUE 9.10)
 	counts    addressCounts
+	toClients clientDeliveries
 	writes    writePolicy
 
 	// Scratch space of the reader that uses the batch.
@@ -69,6 +70,7 @@ type addressCounts struct {
 	ingress, egress, transit uint64
 	edgeIngress              uint64
 	offered, presettled      uint64
+	queued                   uint64 // the clients' messages for a queue, which are not among offered
 }
 
 func (p *addressCounts) addIngress(from Role) {
@@ -99,6 +101,7 @@ func (b *batch) flushCounts() {
 		}
 		p.a.Offered.Add(p.offered)
 		p.a.Presettled.Add(p.presettled)
+		p.a.addFromClients(p.offered + p.queued)
 		*p = addressCounts{}
 	}
 }
@@ -520,6 +523,8 @@ func (b *batch) run() {
 		clear(s.tracked)
 		clear(s.resumes)
 	}
+	b.flushCounts() // an outbox may have sent messages meanwhile
+	b.toClients.flush()
 }
 
 // now returns the router's monotonic clock: nanoseconds since its start, never 0.

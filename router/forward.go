@@ -183,12 +183,7 @@ func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 // to be counted there too. At most one router in the network counts a message: the sender's router,
 // or an interior router that is certain that the sender's edge router has not counted it.
 func (cr *connReader) countOffered(m *message, a *addressEntry) {
-	if a == nil {
-		return
-	}
-	fromEdgeRelay := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior
-	fromUplink := fromEdgeRelay && m.notes.To == nil && a.distribution() != Multicast
-	if !cr.servesClients() && !fromUplink {
+	if a == nil || !(cr.servesClients() || cr.isUncountedAtEdge(m)) {
 		return
 	}
 	counts := cr.b.countsFor(a)
@@ -198,6 +193,14 @@ func (cr *connReader) countOffered(m *message, a *addressEntry) {
 	} else {
 		m.d.account = &a.SenderOutcomes
 	}
+}
+
+// isUncountedAtEdge reports whether an edge router has relayed m for an anonymous sender without
+// counting it. It has counted a multicast that its own consumers got too, and a message that an
+// exchange or a fallback has redirected.
+func (cr *connReader) isUncountedAtEdge(m *message) bool {
+	isRelayed := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior
+	return isRelayed && m.notes.Uplink == 0 && m.notes.Exchanges == 0 && m.notes.Phase == 0
 }
 
 // countIngress counts a delivery that an endpoint sent to an address (RT 6.2).

@@ -207,6 +207,9 @@ func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled, own bo
 		out.brokerLink.entry.noteMoved(b.now)
 	}
 	out.counts.Deliveries++
+	if lc.servesClients() {
+		b.toClients.count(out)
+	}
 	lc.counts.LastDelivery, lc.deliveredAt = b.now, b.now
 	switch {
 	case settled:

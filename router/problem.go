@@ -145,7 +145,9 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		reachable[n.ID] = n.Cost >= 0
 	}
 	events, _ := r.Events()
+	hasReturned := map[string]bool{} // the router was connected after the event at hand
 	for _, e := range slices.Backward(events) {
+		hasReturned[e.Container] = hasReturned[e.Container] || e.What == incident.RouterReached || e.What == incident.RouterLeft
 		reached, known := reachable[e.Container]
 		lost := func(severity problem.Severity, whom string) {
 			raise(problem.RouterLost.New(severity, e.Container, "Router %s has lost %s", r.opts.ID, whom).From(e.Time))
@@ -154,7 +156,7 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		switch {
 		case e.What == incident.DuplicateRouter && r.pathsToEdge(e.Container) > 1:
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
-		case !isRecentLoss || reached || r.pathsToEdge(e.Container) > 0:
+		case !isRecentLoss || reached || hasReturned[e.Container] || r.pathsToEdge(e.Container) > 0:
 		case e.ConnectionID != 0 && r.isForgottenSince(e.Container, e.Time):
 		case e.ConnectionID != 0:
 			lost(problem.Warning, e.Reason)
@@ -181,6 +183,23 @@ func (c *Conn) noteCut() {
 	}
 	r.opts.Problems.Note(problem.RouterFlaps.New(problem.Warning, min(r.opts.ID, peer)+" "+max(r.opts.ID, peer),
 		"Router %s keeps losing its connection to router %s", r.opts.ID, peer))
+}
+
+// noteClosedUplink records that an edge router's connection has ended with a close frame, as it does at a clean stop.
+func (c *Conn) noteClosedUplink() {
+	if c.opts.Role == RoleEdge && c.opts.Incoming {
+		c.r.NoteEvent(c.peerEvent(incident.RouterLeft, "the edge router's connection was closed in order"))
+	}
+}
+
+// noteEdgeReachable ends the loss of an edge router that has connected again, to any interior router.
+func (r *Router) noteEdgeReachable(id string) {
+	r.incidents.mu.Lock()
+	isLost := r.incidents.history.IsLost(id)
+	r.incidents.mu.Unlock()
+	if isLost {
+		r.NoteEvent(Failure{What: incident.RouterReached, Container: id, Reason: "the edge router has returned"})
+	}
 }
 
 // pathsToEdge returns the number of local links and remote routers that lead to the edge router id.

@@ -504,6 +504,8 @@ func (x *brokerFlow) countDelivery(b *batch) {
 	from, to := x.in.conn, x.out.conn
 	if x.private && from.opts.Role == RoleRouteContainer {
 		x.entry.IngressRouteContainer.Add(1)
+	} else if from.servesClients() {
+		counts.queued++
 	}
 	if x.private && to.opts.Role == RoleRouteContainer {
 		x.entry.EgressRouteContainer.Add(1)

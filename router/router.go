@@ -47,8 +47,9 @@ type Router struct {
 	taps             tap.Set
 	tracing          atomic.Pointer[Tracing] // the tracing settings; nil = no spans
 
-	tableMu sync.RWMutex // guards table; the core alone writes
+	tableMu sync.RWMutex // guards table and unused; the core alone writes
 	table   map[address.Key]*addressEntry
+	unused  unusedAddresses
 
 	catalogMu sync.RWMutex // guards the catalog's data that other goroutines read; see catalog.Config.Lock
 
@@ -234,6 +235,8 @@ func (r *Router) removeConn(c *Conn, opened bool) {
 		r.NoteEvent(c.peerEvent(incident.ConnectionClosed, c.closeReason()))
 		if c.leadsToNeighbour() && !c.reader.closed {
 			c.noteCut()
+		} else if c.leadsToNeighbour() {
+			c.noteClosedUplink()
 		}
 		r.postCall(func(co *core) { co.connClosed(c) })
 		if c.opts.Role == RoleInterRouter {

@@ -380,6 +380,8 @@ type AddressInfo struct {
 	Tracked            int64
 	Priority           int32 // the priority of the address's messages between routers; -1 = none
 
+	Unused bool // the address has left the table, and has only FromClients and ToClients
+
 	diagnosis *diagnosis // computes the result of Blocked
 	entry     *addressEntry
 }
@@ -396,6 +398,8 @@ type AddressCounts struct {
 
 	EdgeIngress atomic.Uint64 // the part of Ingress from connections of role edge, which another router has counted too
 
+	FromClients, ToClients atomic.Uint64 // see stats_clients.go
+
 	// Offered counts the messages that local clients send to an ordinary address, even without a
 	// consumer. Presettled counts the offered messages that get no outcome.
 	Offered, Presettled atomic.Uint64
@@ -405,17 +409,26 @@ type AddressCounts struct {
 // Addresses returns the address table in order of creation, or only the entries with the given
 // keys.
 func (r *Router) Addresses(only ...string) []AddressInfo {
-	var entries []*addressEntry
 	r.tableMu.RLock()
-	for _, key := range only {
+	entries := r.entriesOf(only)
+	r.tableMu.RUnlock()
+	return r.describeEntries(entries)
+}
+
+// entriesOf returns the entries with the given keys, or all if there are none. The caller holds tableMu.
+func (r *Router) entriesOf(keys []string) (entries []*addressEntry) {
+	if len(keys) == 0 {
+		return slices.Collect(maps.Values(r.table))
+	}
+	for _, key := range keys {
 		if a := r.table[address.Key(key)]; a != nil {
 			entries = append(entries, a)
 		}
 	}
-	if len(only) == 0 {
-		entries = slices.Collect(maps.Values(r.table))
-	}
-	r.tableMu.RUnlock()
+	return entries
+}
+
+func (r *Router) describeEntries(entries []*addressEntry) []AddressInfo {
 	slices.SortFunc(entries, func(a, b *addressEntry) int { return cmp.Compare(a.order, b.order) })
 	list := make([]AddressInfo, len(entries))
 	asked := r.newDiagnosis(r.now())

@@ -14,7 +14,8 @@ import (
 // destinations: the core maintains the destinations, and publishes them to readers in fwd.
 type addressEntry struct {
 	key      address.Key
-	priority int32     // the priority of the messages between routers, 0..9; -1 = none
+	priority int32 // the priority of the messages between routers, 0..9; -1 = none
+	clients  clientEnds
 	order    uint64    // rises with each new entry; management lists entries in this order
 	endpoint *endpoint // the router service at this address, or nil
 
@@ -137,11 +138,12 @@ func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32
 	co.entrySeq++
 	cfg, _ := co.configOfKey(key)
 	a := newEntry(key, dist)
-	a.priority, a.order = priority, co.entrySeq
+	a.priority, a.order, a.clients = priority, co.entrySeq, clientEndsOf(key, cfg)
 	a.spread.usual = dist
 	a.fwd.Store(noForwarding)
 	co.tableMu.Lock()
 	co.table[key] = a
+	co.unused.restore(a)
 	co.tableMu.Unlock()
 	co.createFallback(a, cfg)
 	if co.distributions.markers[key] != nil {
@@ -202,6 +204,7 @@ func (co *core) dropIfUnused(a *addressEntry) {
 	co.droppedEntries++
 	co.tableMu.Lock()
 	delete(co.table, a.key)
+	co.unused.keep(a)
 	co.tableMu.Unlock()
 	if f := a.fallback; f != nil {
 		f.fallbackFor = nil
@@ -256,6 +259,8 @@ func (co *core) publishAddress(a *addressEntry) {
 		co.routed.consumersGone(a)
 	case now && !was && a.key.Class().LinkRoute():
 		co.routed.routeAppeared()
+	case now && !was && a.key.Class() == address.Edge:
+		co.noteEdgeReachable(a.key.Text())
 	}
 }
 

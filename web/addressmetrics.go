@@ -16,7 +16,7 @@ const (
 )
 
 // An addressUse holds the metric values of one address, in the order of addressMetrics.
-type addressUse [12]uint64
+type addressUse [14]uint64
 
 // addressMetrics are the metrics of each address.
 var addressMetrics = [len(addressUse{})]struct {
@@ -24,7 +24,7 @@ var addressMetrics = [len(addressUse{})]struct {
 	counter    bool
 	label      [2]string // name and value of a label in addition to the address, if any
 }{
-	usedIn:            {"qdr_address_deliveries_total", "messages from senders (in) and to receivers (out) of this router", true, [2]string{"direction", "in"}},
+	usedIn:            {"qdr_address_deliveries_total", "messages from senders (in) and to receivers (out) of this router, including those on edge connections", true, [2]string{"direction", "in"}},
 	usedOut:           {"qdr_address_deliveries_total", "", true, [2]string{"direction", "out"}},
 	usedOutcomes:      {"qdr_address_outcomes_total", "messages by outcome, as settled by receivers at this router, or by the router itself if there was no receiver", true, [2]string{"outcome", "accepted"}},
 	usedOutcomes + 1:  {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "rejected"}},
@@ -34,6 +34,8 @@ var addressMetrics = [len(addressUse{})]struct {
 	usedUndelivered:   {"qdr_address_undelivered", "messages waiting to be delivered to receivers at this router", false, [2]string{}},
 	usedUnsettled:     {"qdr_address_unsettled", "messages delivered to receivers at this router and not yet settled", false, [2]string{}},
 	usedBlocked:       {"qdr_address_blocked_senders", "senders at this router that have no credit", false, [2]string{}},
+	usedFromClients:   {"qdr_address_client_deliveries_total", "messages from (in) and to (out) the clients of this router; a sum over routers counts each message once", true, [2]string{"direction", "in"}},
+	usedToClients:     {"qdr_address_client_deliveries_total", "", true, [2]string{"direction", "out"}},
 	usedEdgeIn:        {"qdr_address_edge_ingress_total", "the incoming deliveries that came over an edge connection; subtract them in a sum over routers. Absent while 0", true, [2]string{}},
 	usedEdgeConsumers: {"qdr_address_edge_consumers", "the receivers that are routers on an edge connection; subtract them in a sum over routers. Absent while 0", false, [2]string{}},
 }
@@ -49,6 +51,8 @@ const (
 	usedUndelivered
 	usedUnsettled
 	usedBlocked
+	usedFromClients
+	usedToClients
 	usedEdgeIn // from here on, 0 has no series
 	usedEdgeConsumers
 )
@@ -62,7 +66,7 @@ type addressBook struct {
 
 // samples returns the per-address metrics of a router.
 func (b *addressBook) samples(addresses []router.AddressInfo, links []router.LinkInfo) (samples []Sample) {
-	uses := map[string]*addressUse{}
+	uses, inTable := map[string]*addressUse{}, map[string]bool{otherAddresses: true}
 	for i := range addresses {
 		a := &addresses[i]
 		name, ok := address.ProgramName(a.Key)
@@ -75,6 +79,9 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 			uses[name] = u
 		}
 		u[usedIn] += a.Ingress.Load() + a.FromContainer.Load()
+		inTable[name] = inTable[name] || !a.Unused
+		u[usedFromClients] += a.FromClients.Load()
+		u[usedToClients] += a.ToClients.Load()
 		u[usedEdgeIn] += a.EdgeIngress.Load()
 		u[usedOut] += a.Egress.Load() + a.ToContainer.Load()
 		u[usedConsumers] += uint64(a.Subscribers)
@@ -105,7 +112,8 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 	names := b.selectAddresses(uses)
 	for i, m := range addressMetrics {
 		for _, name := range names {
-			if i >= usedEdgeIn && uses[name][i] == 0 {
+			hasEnded := i < usedFromClients && !inTable[name]
+			if hasEnded || (i >= usedEdgeIn && uses[name][i] == 0) {
 				continue
 			}
 			labels := [][2]string{{"address", name}}

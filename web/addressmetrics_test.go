@@ -33,7 +33,7 @@ func TestAddressMetricsAreBounded(t *testing.T) {
 		}
 		got[key] = s.Value
 	}
-	if want := 10 * 1001; len(got) != want {
+	if want := 12 * 1001; len(got) != want {
 		t.Errorf("%d series, want %d", len(got), want)
 	}
 	for key, want := range map[string]float64{

@@ -53,7 +53,7 @@ func (v visibleTables) Links() []router.LinkInfo {
 }
 
 func (v visibleTables) addresses() []router.AddressInfo {
-	return slices.DeleteFunc(v.router.Addresses(), func(a router.AddressInfo) bool {
+	return slices.DeleteFunc(v.router.AddressesWithUnused(), func(a router.AddressInfo) bool {
 		name, _ := address.ProgramName(a.Key)
 		return v.may.Confined() && !v.may.Owns(name)
 	})

@@ -186,7 +186,7 @@ func (m *Monitor) newGatherer(named bool) prometheus.Gatherer {
 		}
 		all = append(all, toFamilies([]Sample{withheldSample(named)})...)
 		if named {
-			all = append(all, toFamilies(m.addresses.samples(m.router.Addresses(), m.router.Links()))...)
+			all = append(all, toFamilies(m.addresses.samples(m.router.AddressesWithUnused(), m.router.Links()))...)
 			all = append(all, toFamilies(neighbourSamples(m.router.Connections(), maxEdges))...)
 		}
 		if named && m.Samples != nil {

@@ -59,7 +59,7 @@ func Rollout(ctx context.Context, open Open, agent string, opts Options, out io.
 		return err
 	}
 	entries := askEach(opts, s.routers, (*routerView).readRollout)
-	offline := slices.Concat(offlineRouters(s.routers, entries), readFleet(s.routers, entries, fleet{}).unreachable())
+	absent := slices.Concat(offlineRouters(s.routers, entries), readFleet(s.routers, entries, fleet{}).unreachable(), departedRouters(s.routers, entries))
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func Rollout(ctx context.Context, open Open, agent string, opts Options, out io.
 	for _, e := range entries {
 		listed[e.router] = true
 	}
-	for _, r := range slices.Concat(s.unreachable, offline) {
+	for _, r := range slices.Concat(s.unreachable, absent) {
 		if !listed[r.id] {
 			listed[r.id], entries = true, append(entries, r.rolloutEntry())
 		}
@@ -136,7 +136,7 @@ func (p *routerView) askRollout() rolloutEntry {
 
 // offlineRouters returns the routers whose brokers are offline. A survey finds only the connected edge
 // routers, so a rollout would otherwise look complete while a site is away. entries has the answers of routers.
-func offlineRouters(routers []*routerView, entries []rolloutEntry) (offline []unreachableRouter) {
+func offlineRouters(routers []*routerView, entries []rolloutEntry) (all []unreachableRouter) {
 	for i, p := range routers {
 		if p.edge || entries[i].state >= rolloutUnsupported { // the query would make a site watch all brokers
 			continue
@@ -147,12 +147,25 @@ func offlineRouters(routers []*routerView, entries []rolloutEntry) (offline []un
 		}
 		for b := range brokers.all() {
 			if !b.isTrue("online") {
-				offline = append(offline, unreachableRouter{id: b.text("router"), reason: "it has stopped or is disconnected", offline: true})
+				all = append(all, offline(b.text("router"))...)
 			}
 		}
 		break
 	}
-	return offline
+	return all
+}
+
+// departedRouters returns the routers that have recently left an interior router with a shared file.
+func departedRouters(routers []*routerView, entries []rolloutEntry) (departed []unreachableRouter) {
+	for i, p := range routers {
+		if p.edge || entries[i].serial == 0 {
+			continue
+		}
+		if events, err := p.queryIfAllowed("event", compare.DepartureAttributes...); err == nil {
+			departed = append(departed, offline(compare.Departed(events.Table, p.opts.Now())...)...)
+		}
+	}
+	return departed
 }
 
 func writeRolloutJSON(entries []rolloutEntry, opts Options, out io.Writer) error {

@@ -33,8 +33,10 @@ func readFleet(routers []*routerView, entries []rolloutEntry, known fleet) fleet
 }
 
 // unreachable returns an entry for each listed router, which stands until the router answers.
-func (f fleet) unreachable() (all []unreachableRouter) {
-	for _, id := range slices.Concat(f.hubs, f.sites) {
+func (f fleet) unreachable() []unreachableRouter { return offline(slices.Concat(f.hubs, f.sites)...) }
+
+func offline(ids ...string) (all []unreachableRouter) {
+	for _, id := range ids {
 		all = append(all, unreachableRouter{id: id, reason: "it has stopped or is disconnected", offline: true})
 	}
 	return all

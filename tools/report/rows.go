@@ -100,11 +100,16 @@ func (r row) isTrue(name string) bool {
 // queryIfAllowed returns the entities of a type with the named attributes, or with all if none are named. The result is empty if
 // the router does not have the type, or the user may not see it.
 func (p *routerView) queryIfAllowed(entityType string, attributes ...string) (*rows, error) {
+	return p.queryUsed(entityType, attributes)
+}
+
+// queryUsed is queryIfAllowed for the rows in which one of the attributes used is not zero.
+func (p *routerView) queryUsed(entityType string, attributes []string, used ...string) (*rows, error) {
 	none := &rows{Table: &client.Table{}, router: p.router, entityType: entityType}
 	if p.lacks[entityType] {
 		return none, nil
 	}
-	found, err := p.agent.QueryActual(p.ctx, "org.apache.qpid.dispatch."+entityType, attributes) // derived rows say nothing about a fault
+	found, err := p.agent.QueryActual(p.ctx, "org.apache.qpid.dispatch."+entityType, attributes, used...) // derived rows say nothing about a fault
 	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status != client.StatusInternalServerError {
 		return none, nil
 	}

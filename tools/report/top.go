@@ -48,11 +48,11 @@ func compareBusiest(a, b *traffic) int {
 		cmp.Compare(b.blocked, a.blocked), cmp.Compare(a.name, b.name))
 }
 
-// A topView is the state of --top. To keep polling cheap, it requests only a few link attributes from each router.
+// A topView is the state of --top. To keep polling cheap, it requests only a few attributes of links and addresses.
 type topView struct {
 	*survey
 	clients   map[string]map[string]peer  // by router and connection
-	counts    map[string]map[string]int64 // by router and link: deliveryCount at the last sample
+	counts    map[string]map[string]int64 // by router and counter: its value at the last sample
 	sampledAt map[string]time.Time        // by router: time of the last sample
 
 	addresses, peers []*traffic // as of the last sample
@@ -160,7 +160,11 @@ func (r *topView) sample() error {
 // sampleRouter adds one router's links to the traffic of their addresses and clients.
 func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traffic) error {
 	links, err := p.queryIfAllowed("router.link", "identity", "linkType", "linkDir", "connectionId", "owningAddr", "deliveryCount",
-		"undeliveredCount", "unsettledCount", "zeroCreditSeconds", "internal")
+		"undeliveredCount", "unsettledCount", "zeroCreditSeconds", "internal", "peer")
+	if err != nil {
+		return err
+	}
+	counted, err := p.queryClientCounts()
 	if err != nil {
 		return err
 	}
@@ -169,6 +173,21 @@ func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traff
 	before, counts := r.counts[p.router], make(map[string]int64, links.Len())
 	r.counts[p.router], r.sampledAt[p.router] = counts, now
 	r.links += links.Len()
+	rateOf := func(counter string, count int64) float64 {
+		counts[counter] = count
+		if before == nil || elapsed <= 0 {
+			return 0
+		}
+		return max(float64(count-before[counter])/elapsed, 0) // a new counter starts at 0
+	}
+	for c := range counted.all() {
+		name := parseAddress(c.get("key")).text
+		in, out := rateOf("in "+c.text("key"), c.number(client.FromClients)), rateOf("out "+c.text("key"), c.number(client.ToClients))
+		if in+out > 0 {
+			f := trafficFor(addresses, name, name, "")
+			f.in, f.out = f.in+in, f.out+out
+		}
+	}
 	for l := range links.all() {
 		if l.text("linkType") != "endpoint" || l.isTrue("internal") {
 			continue
@@ -191,26 +210,30 @@ func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traff
 		if who.host == problem.EmbeddedHost && !who.broker {
 			continue // the web console
 		}
-		id := l.text("identity")
-		count, _ := number(l.get("deliveryCount"))
-		counts[id] = count
-		perSecond := 0.0
-		if before != nil && elapsed > 0 { // a new link counts from 0
-			perSecond = max(float64(count-before[id])/elapsed, 0)
-		}
+		perSecond := rateOf(l.text("identity"), l.number("deliveryCount"))
+		isCounted := counted.has(client.FromClients) && l.get("peer") == nil // no address counts a routed link
 		trafficFor(peers, p.router+" "+connection, r.opts.peerLabel(who.peerIdentity), p.router).addLink(l, perSecond)
 		a := parseAddress(l.get("owningAddr"))
-		if a == (address{}) && l.text("linkDir") == "in" {
+		if a == (address{}) && l.text("linkDir") == "in" && !isCounted {
 			a = address{class: "mobile", text: "(named in each message)"}
 		}
 		if a.class == "mobile" {
-			if who.broker {
-				perSecond = 0 // these messages are already counted on the clients' links
+			if who.broker || (isCounted && !who.router) {
+				perSecond = 0 // the address or the clients' links have counted these messages
 			}
 			trafficFor(addresses, a.text, a.text, "").addLink(l, perSecond)
 		}
 	}
 	return nil
+}
+
+// queryClientCounts returns the addresses that clients have used. A router without such counts is asked only once.
+func (p *routerView) queryClientCounts() (*rows, error) {
+	found, err := p.queryUsed("router.address", []string{"key", client.FromClients, client.ToClients}, client.FromClients, client.ToClients)
+	if err == nil && !found.has(client.FromClients) {
+		p.lacks = map[string]bool{"router.address": true}
+	}
+	return found, err
 }
 
 // trafficFor returns the entry for key, creating it if necessary.

@@ -25,7 +25,8 @@ type routerSettings struct {
 	owners      []compare.Owner
 	readAt      time.Time
 	pollsToSkip int
-	serial      int64 // of the shared file
+	serial      int64    // of the shared file
+	roster      []string // the hubs and sites that the shared file lists
 }
 
 // querySettings returns a router's settings for the poll t: those of the previous poll, unless they
@@ -62,6 +63,11 @@ func querySettings(ctx context.Context, r *polledRouter, t *tables, now time.Tim
 			return s, err
 		}
 		s.autoLinks = compare.AutoLinksOf(s.tables["router.config.autoLink"])
+	}
+	if serial > 0 && !isEdge { // a query of knownBroker would make a site watch all brokers
+		if err := s.queryExpected(ctx, r, &r.settings); err != nil {
+			return s, err
+		}
 	}
 	s.pollsToSkip = s.tables.rows() / settingsRowsPerPoll
 	return s, nil

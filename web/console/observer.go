@@ -270,7 +270,10 @@ func (o *observer) publish() {
 	n := buildSnapshot(o.self, there, o.seen.update(there, isComplete, now), now)
 	if !isComplete {
 		n.Doubts = append(n.Doubts, doubtRow{"The console is still looking for routers"})
+	} else if o.scope.Scope == access.Network {
+		n.addAbsent(there, now)
 	}
+	n.IsSearching = !isComplete
 	n.doubtDeparted(o.departed)
 	plain, err := json.Marshal(n)
 	if err != nil {
@@ -490,6 +493,7 @@ func (o *observer) poll(ctx context.Context, r *polledRouter) error {
 // notePollError records why a poll has failed, and schedules the next one.
 func (r *polledRouter) notePollError(err error) {
 	r.pollError, r.isForbidden, r.nextPoll = pollErrorText(err), compare.IsForbidden(err), time.Now().Add(retryDelay)
+	r.clearRates()
 }
 
 func pollErrorText(err error) string {
@@ -515,7 +519,7 @@ var wantedColumns = map[string][]string{
 	"router.link": {"identity", "linkType", "linkDir", "owningAddr", "connectionId", "capacity", "undeliveredCount", "unsettledCount", "deliveryCount",
 		"acceptedCount", "rejectedCount", "deliveriesStuck", "creditAvailable", "peer", "blockedReason"},
 	"router.address": {"key", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",
-		"deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
+		client.FromClients, client.ToClients, "blockedReason"},
 	"queue": {"name", "broker", "topic", "forwardTo", "forwardRouters", "problems",
 		"msgDepth", "byteDepth", "unsettled", "scheduledCount", "producerCount", "consumerCount", "flowStopped",
 		"msgTotalEnqueues", "msgTotalDequeues", "deadLettered", "oldestAgeSeconds", "replicaState", "durable", "generateQueueEvents", "undeliverable",
@@ -527,12 +531,14 @@ var wantedColumns = map[string][]string{
 	"router.config.linkRoute": compare.LinkRouteAttributes,
 	"policy":                  compare.PolicyAttributes,
 	"vhost":                   compare.VhostAttributes,
+	"event":                   compare.DepartureAttributes,
+	"knownBroker":             {"router", "online"},
 }
 
 // usedColumns filter rows, by entity type, to those in use at the polled router. Without the filter every router would return all
 // addresses of the network.
 var usedColumns = map[string][]string{
-	"router.address": {"subscriberCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit", "deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
+	"router.address": {"subscriberCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit", client.FromClients, client.ToClients, "blockedReason"},
 }
 
 // queryInTime queries an entity type. The agent's connection applies pollTimeout. used is as in usedColumns.

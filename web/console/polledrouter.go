@@ -51,6 +51,7 @@ type polledRouter struct {
 	trafficRate float64               // upper bound on application messages per second through this router
 	replyRate   float64               // messages per second to its clients' temporary addresses
 	addresses   map[string]*addressAt // keyed by address name
+	source      countSource
 	failed      []failureRow
 	problems    []problem.Listed
 	settings    routerSettings // only a visit changes it, so a visit may read it without the lock
@@ -233,7 +234,7 @@ const productName = "qdrouter console"
 
 // updateAddresses reads the application addresses, summing the phases of each.
 func (s *polledRouter) updateAddresses(t *client.Table, clients map[string]*clientRow) {
-	s.addresses = map[string]*addressAt{}
+	s.addresses, s.source = map[string]*addressAt{}, s.chooseSource(t)
 	forEachRecord(t, func(r record) {
 		key := r.text("key")
 		name, ok := address.ProgramName(key)
@@ -241,22 +242,13 @@ func (s *polledRouter) updateAddresses(t *client.Table, clients map[string]*clie
 			return
 		}
 		a := s.addressEntry(name)
-		a.distribution = r.text("distribution")
-		s.addComparedEntry(a, key, r)
-		into := r.number("deliveriesIngress") + r.number("deliveriesFromContainer")
-		out := r.number("deliveriesEgress") + r.number("deliveriesToContainer")
-		rateOut, transit := s.rates.observe("out "+key, out), s.rates.observe("on "+key, r.number("deliveriesTransit"))
-		a.Out += out
-		a.rateOut += rateOut
-		a.Transit += transit
-		s.trafficRate += rateOut + transit
-		if fromQueue(key) {
-			a.queued = true
-		} else {
-			a.In += into
-			a.rateIn += s.rates.observe("in "+key, into)
-			a.stored += rateOut
+		s.countAddress(a, key, r)
+		if r.value("distribution") == nil { // the address is no longer in use
+			return
 		}
+		a.distribution = r.text("distribution")
+		a.queued = a.queued || fromQueue(key)
+		s.addComparedEntry(a, key, r)
 		// A queue without a consumer is not blocked: holding messages is its purpose.
 		if reason, ok := r.value("blockedReason").(client.Map); ok && !(fromQueue(key) && reason.Text("code") == "no-consumer") {
 			a.why = &blockedReason{Code: reason.Text("code"), Text: reason.Text("text")}
@@ -305,7 +297,7 @@ func (s *polledRouter) updateLinks(t *client.Table, clients map[string]*clientRo
 		}
 		switch {
 		case c.isRouter():
-			s.addHop(s.hops[c.Container], &l, r)
+			s.hops[c.Container].addLink(&l, r)
 		case l.Address != "" || (!c.isConsole && (key == "" || routed)):
 			s.addLink(c, l, r)
 		case !c.isConsole && l.Direction == "out":
@@ -328,6 +320,7 @@ func (s *polledRouter) addLink(c *clientRow, l linkRow, r record) {
 	if l.Address != "" {
 		at.hasBlockedLink = at.hasBlockedLink || isBlocking(r)
 		s.addComparedLink(at, c, &l, r)
+		s.countLink(at, c, &l, r)
 	}
 	if l.Direction == "in" {
 		c.RateIn += l.Rate
@@ -361,22 +354,13 @@ func isBlocking(link record) bool {
 // minRejected is how many messages a consumer must have rejected to count as a problem.
 const minRejected = 5
 
-// addHop adds a link between routers to its hop. A link to or from an edge router has an address, whose counters treat it as a
-// client's link. Its messages are subtracted there, so that they count only at the ends of their route.
-func (s *polledRouter) addHop(h *hopRow, l *linkRow, r record) {
-	at := cmp.Or(s.addresses[l.Address], &addressAt{})
+// addLink adds a link between routers to its hop.
+func (h *hopRow) addLink(l *linkRow, r record) {
 	if l.Direction == "in" {
 		h.Back += l.Rate
-		if l.Address != "" && !fromQueue(r.text("owningAddr")) {
-			at.In, at.rateIn = max(0, at.In-l.Count), max(0, at.rateIn-l.Rate)
-		}
 		return
 	}
 	h.Rate += l.Rate
-	at.Out, at.rateOut = max(0, at.Out-l.Count), max(0, at.rateOut-l.Rate)
-	if l.Address != "" && !fromQueue(r.text("owningAddr")) {
-		at.stored = max(0, at.stored-l.Rate)
-	}
 	if waiting := l.Unsettled + r.number("undeliveredCount"); waiting >= h.Waiting {
 		h.Waiting, h.Capacity = waiting, r.number("capacity")
 	}

@@ -10,7 +10,7 @@ import (
 type History struct {
 	failures Failures
 	lastID   uint64
-	groups   [7][]Event // each ordered from oldest to newest
+	groups   [8][]Event // each ordered from oldest to newest
 	evicted  uint64
 }
 
@@ -40,6 +40,7 @@ var eventGroupOf = map[string]int{
 	QueueStopped: 4, QueueResumed: 4, BrokerWarning: 4, TopicBypassed: 4, ConsumerNotResumed: 4,
 	RouterStarted: 5, RequestedChange: 5, ConfigurationRead: 5, CertificateRead: 5, ProfileWarning: 5,
 	SlowConsumer: 6,
+	RouterLeft:   7,
 }
 
 // maxEvents is how many distinct events a group holds.
@@ -116,6 +117,16 @@ func (h *History) retractClosed(connection uint64) {
 	default:
 		*group = slices.Delete(*group, i, i+1)
 	}
+}
+
+// IsLost reports whether the latest event about a router's reachability is its loss.
+func (h *History) IsLost(router string) bool {
+	for _, e := range slices.Backward(h.groups[eventGroupOf[RouterLost]]) {
+		if e.Container == router && e.What != DuplicateRouter {
+			return e.What == RouterLost
+		}
+	}
+	return false
 }
 
 // Events returns the recent events, newest last, and the number of events that have been evicted.

@@ -1,11 +1,13 @@
 package management
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
 	"math"
+	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"os/exec"
@@ -24,7 +26,7 @@ import (
 type figures map[string]float64
 
 // expectFigures waits until the figures that read returns are the wanted ones, within a fraction.
-func expectFigures(t *testing.T, source string, want figures, tolerance float64, read func() figures) {
+func expectFigures(t testing.TB, source string, want figures, tolerance float64, read func() figures) {
 	t.Helper()
 	var wrong []string
 	rig.Eventually(t, Patience, func() bool {
@@ -41,10 +43,27 @@ func expectFigures(t *testing.T, source string, want figures, tolerance float64,
 
 // A monitoredNetwork is a network whose routers serve metrics and the console.
 type monitoredNetwork struct {
-	t       *testing.T
+	t       testing.TB
 	web     map[*Router]int
 	entry   *Router // for the tools and the console
 	browser http.Client
+}
+
+// startMonitored gives each router a listener for the console and the metrics, and starts it.
+func startMonitored(t testing.TB, entry *Router, routers ...*Router) *monitoredNetwork {
+	n := &monitoredNetwork{t: t, web: map[*Router]int{}, entry: entry}
+	n.browser.Jar, _ = cookiejar.New(nil)
+	if s, ok := t.(*Simulation); ok {
+		n.browser.Transport = &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return s.Network.Host(ClientHost).Dial(ctx, address)
+		}}
+	}
+	for _, r := range routers {
+		n.web[r] = PlatformOf(t).FreePort()
+		r.Sections = append(r.Sections, Section("listener", Attributes{"host": "127.0.0.1", "port": n.web[r], "console": "yes", "saslMechanisms": "ANONYMOUS"}))
+	}
+	Start(routers...)
+	return n
 }
 
 func (n *monitoredNetwork) fetch(r *Router, method, path string) []byte {
@@ -123,14 +142,8 @@ func TestFiguresMatchTheClientsLoad(t *testing.T) {
 		Section("exchange", Attributes{"name": "x", "address": "x"}), Section("binding", Attributes{"exchangeName": "x", "nextHopAddress": "orders"})})
 	second := Interior(t, "X").Join(c.Members...)
 	leaf := Edge(t, "E").Join(second)
-	n := &monitoredNetwork{t: t, web: map[*Router]int{}, entry: second}
-	n.browser.Jar, _ = cookiejar.New(nil)
 	routers := append(c.Members[:3:3], second, leaf)
-	for _, r := range routers {
-		n.web[r] = PlatformOf(t).FreePort()
-		r.Sections = append(r.Sections, Section("listener", Attributes{"host": "127.0.0.1", "port": n.web[r], "console": "yes", "saslMechanisms": "ANONYMOUS"}))
-	}
-	Start(routers...)
+	n := startMonitored(t, second, routers...)
 	leader := c.AwaitLeader()
 	leaf.AwaitOnline(leader)
 	for r, address := range map[*Router]string{leaf: "orders", second: "news", leader: "news"} {

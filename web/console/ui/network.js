@@ -17,7 +17,8 @@ function Summary({ store: { network, history }, go }) {
   return html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}${network.lost && `, ${count(network.lost.length)} lost`}</h2>
     <${Chart} key="network" history=${history.get("network")} />
     <${Facts} of=${[["Unsettled messages", count(sum(network.addresses, "unsettled"))]]} />
-    <${Rollout} routers=${network.routers} lost=${network.lost} />
+    <${Rollout} routers=${network.routers} lost=${[...network.lost ?? [], ...network.absent ?? []]} />
+    ${network.searching && html`<p class="quiet">Still looking for routers.</p>`}
     <h3>Busiest addresses</h3>
     <ol class="busiest">${network.addresses.filter((a) => a.rateIn + a.rateOut > 0).sort((a, b) => b.rateIn + b.rateOut - a.rateIn - a.rateOut).slice(0, 6)
       .map((a) => html`<li><button class="plain" onclick=${() => go({ page: "addresses", address: a.name })}>${a.name}</button> <span>${rate(Math.max(a.rateIn, a.rateOut))}/s</span></li>`)}</ol>

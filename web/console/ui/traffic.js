@@ -80,11 +80,11 @@ function Address({ address, tap, store, go }) {
         ["Distribution", distributionOf(address)],
         ["Senders", count(address.senders)],
         ["Receivers", count(address.receivers)],
-        ["Total sent", count(address.total)],
+        ["Total sent", `${address.atLeast ? "at least " : ""}${count(address.total)}`],
         ["Unsettled", count(address.unsettled)],
       ]} />
       <h3>Messages by router</h3>
-      <${Table} rows=${address.at.filter((r) => r.senders || r.receivers)} rowKey=${(r) => r.router} sort=${{ name: "router" }} empty="" columns=${[
+      <${Table} rows=${address.at.filter((r) => r.senders || r.receivers || r.in || r.out)} rowKey=${(r) => r.router} sort=${{ name: "router" }} empty="" columns=${[
         { name: "router", title: "Router", value: (r) => r.router },
         amount("in", "Sent", (r) => r.in, "messages from the senders at this router"),
         amount("out", "Delivered", (r) => r.out, "messages to the receivers at this router"),
