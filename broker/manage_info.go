@@ -11,6 +11,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/base/ordered"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/queuelink"
 )
 
@@ -193,6 +194,43 @@ func (n *node) activeConsumer(k *core) *ConsumerInfo {
 	}
 	info := c.Owner.(*outLink).describe(k)
 	return &info
+}
+
+// A SelectiveConsumer is a consumer that has a selector or owns message groups.
+type SelectiveConsumer struct {
+	ConsumerInfo
+	Selector string // the start of its own selector, or else of its subscription's
+	Groups   int
+}
+
+// Limits of [List.SelectiveConsumers].
+const (
+	maxSelectiveConsumers = 1000
+	maxSelectorShown      = 256 // bytes
+)
+
+// SelectiveConsumers returns those of the list's only queue, up to maxSelectiveConsumers.
+func (l List) SelectiveConsumers() (list []SelectiveConsumer) {
+	k := l.broker.lock()
+	defer k.unlock()
+	q := l.nodes[0].q
+	for _, c := range q.Consumers() {
+		out, isLink := c.Owner.(*outLink)
+		if !isLink || out.forward != nil {
+			continue
+		}
+		text := q.Definition.Subscription.Selector
+		if out.filter != nil {
+			text = out.filter.text
+		}
+		if len(text) > maxSelectorShown {
+			text = safetext.Truncate(text, maxSelectorShown) + "..."
+		}
+		if (text != "" || c.HasGroups()) && len(list) < maxSelectiveConsumers {
+			list = append(list, SelectiveConsumer{out.describe(k), text, c.GroupCount()})
+		}
+	}
+	return list
 }
 
 // Kinds is a set of the kinds of nodes that management lists. Bridges and internal queues have no

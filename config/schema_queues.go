@@ -41,6 +41,8 @@ var queueTypes = []EntityType{
 				Description: "number of message groups that are assigned to a consumer"},
 			{Name: "activeConsumer", Type: Map, Wire: "map", Nullable: true,
 				Description: "consumer that receives the messages, with singleActiveConsumer. The keys are router, connectionId, container, link and user, as far as they are known, or waypoint. Null if there is none. A tenant gets an empty map for a consumer outside its address space"},
+			{Name: "selectiveConsumers", Type: List, Wire: "list<map>", Nullable: true,
+				Description: "up to 1,000 consumers that have a selector or hold message groups, or null. Each is a map as for activeConsumer, with groupCount and the first 256 bytes of its selector"},
 			{Name: "consumerCount", Type: Integer, Wire: "uint", Graph: true, Head: "cons", Format: Grouped,
 				Description: "number of client links that receive from the queue. Clients that use its waypoint are not counted"},
 			{Name: "producerCount", Type: Integer, Wire: "uint", Graph: true, Head: "prod", Format: Grouped,

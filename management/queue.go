@@ -79,6 +79,7 @@ var queueColumns = columns[queueRow]{
 	"scheduledCount":     func(q *queueRow) any { return uint64(q.Scheduled) },
 	"groupCount":         func(q *queueRow) any { return uint64(q.Groups) },
 	"activeConsumer":     func(q *queueRow) any { return consumerMap(q.ActiveConsumer) },
+	selectiveConsumers:   func(q *queueRow) any { return selectiveList(q.node.SelectiveConsumers()) },
 	"consumerCount":      func(q *queueRow) any { return uint32(q.Consumers) },
 	"producerCount":      func(q *queueRow) any { return uint32(q.Producers) },
 	"oldestAgeSeconds":   func(q *queueRow) any { return secondsSince(q.now, q.Oldest) },

@@ -6,7 +6,10 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-const activeConsumer = "activeConsumer"
+const (
+	activeConsumer     = "activeConsumer"
+	selectiveConsumers = "selectiveConsumers"
+)
 
 // consumerMap returns the value of the attribute activeConsumer. c may be nil.
 func consumerMap(c *broker.ConsumerInfo) any {
@@ -28,6 +31,28 @@ func consumerMap(c *broker.ConsumerInfo) any {
 	return m
 }
 
+// selectiveList returns the value of the attribute selectiveConsumers.
+func selectiveList(consumers []broker.SelectiveConsumer) any {
+	if len(consumers) == 0 {
+		return nil
+	}
+	var list amqp.List
+	for _, c := range consumers {
+		m := append(consumerMap(&c.ConsumerInfo).(amqp.Map), amqp.MapEntry{Key: "groupCount", Value: uint64(c.Groups)})
+		list = append(list, appendIfSet(m, "selector", c.Selector))
+	}
+	return list
+}
+
+// hideForeignSelectors returns the value of selectiveConsumers for the tenant with that address space.
+func hideForeignSelectors(value any, space string) any {
+	list, _ := value.(amqp.List)
+	for i, item := range list {
+		list[i] = hideForeignConsumer(item, space)
+	}
+	return value
+}
+
 // hideForeignConsumer returns the value of activeConsumer for the tenant with that address space.
 func hideForeignConsumer(value any, space string) any {
 	m, ok := value.(amqp.Map)
@@ -44,7 +69,8 @@ func isForeign(user any, space string) bool { return queuelink.IsForeign(scalarT
 
 // clientFilters has the attributes that name clients.
 var clientFilters = map[string]func(value any, space string) any{
-	activeConsumer: hideForeignConsumer, queueProblems: hideForeignClients, "blockedReason": hideForeignBlocker,
+	activeConsumer: hideForeignConsumer, selectiveConsumers: hideForeignSelectors,
+	queueProblems: hideForeignClients, "blockedReason": hideForeignBlocker,
 }
 
 // A tenantConsumers is a view of a table in which those are as the tenant with that address space may see them.

@@ -29,6 +29,9 @@ func (c *Consumer) IsActive() bool { return c.queue != nil && c.queue.active == 
 // HasGroups reports whether c owns a message group.
 func (c *Consumer) HasGroups() bool { return len(c.groups) > 0 }
 
+// GroupCount returns the number of message groups that c owns.
+func (c *Consumer) GroupCount() int { return len(c.groups) }
+
 // HasLostGroup reports whether the message group with that id belongs to a consumer other than c.
 func (c *Consumer) HasLostGroup(id uint64) bool {
 	if c.queue == nil || c.queue.groups == nil {

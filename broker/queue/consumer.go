@@ -43,6 +43,9 @@ type Consumer struct {
 	beyond    Seq  // the message that the last Next did not acquire because it is above Reach; 0 = none
 }
 
+// Consumers returns the attached consumers. The caller must not change or keep the result.
+func (q *Queue) Consumers() []*Consumer { return q.consumers }
+
 // Attach adds a consumer to the queue.
 func (q *Queue) Attach(c *Consumer) {
 	c.queue, c.position = q, len(q.consumers)

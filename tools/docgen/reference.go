@@ -233,6 +233,7 @@ func deprecationNote(a config.Attribute) string {
 var derivedKeys = map[string]string{
 	"recentFailures": "recent refusals and failures, newest first: time, count, what, reason and, if they apply, where, connectionId, host, container, user, linkName, linkDir and address",
 	"memory":         "a map: memoryUsage of the router in bytes, and pools, a list of [allocator](allocator.md)",
+	"notKnown":       "a list of sentences that name the routers and brokers whose entities are missing",
 	"vhostGroups":    "a list: vhost, group, and the effective settings, as in [vhostUserGroupSettings](vhostUserGroupSettings.md)",
 	"log":            "a list: date, module, level, text, file, line",
 }
@@ -243,7 +244,7 @@ These reports cover several routers at once. They have the following keys in pla
 
 | report | keys |
 | --- | --- |
-| why | address; reasons, root cause first: code, text, router, connection, next, hint; links, the clients' links; queues, the address's queues or subscriptions with their router; notes and notKnown, lists of texts |
+| why | address; reasons, root cause first: code, text, router, connection, next, hint; links, the clients' links, with each receiver's selector and groupCount; queues, the address's queues or subscriptions with their router; notes and notKnown, lists of texts |
 | doctor | ok; findings: status (fail, warn, unknown or ok), router, text, next |
 | events | events, oldest first: router and the attributes of an [event](event.md); forgotten, the number of older events that were discarded; fromLog, the routers whose log is shown in place of events; notKnown |
 | top | addresses and clients, busiest first: name, in and out (messages per second), undeliveredCount, unsettledCount, senders, receivers, zeroCreditSeconds (the highest), router (clients only) |
@@ -265,6 +266,7 @@ func jsonPage() string {
 
 An entity has all attributes that the router reports, under their schema names, with null for a missing value. Secrets
 are omitted. Links and addresses also have addressClass, addressText and addressPhase, the parts of their address key.
+The entities of --queues, --topics and --subscriptions are those of the whole network unless -r, -d or --all-routers is given, and have router.
 Router nodes also have lost, which is true if there is no route to the router. With --watch each document is one line, and
 entities have the map perSecond, with the rates of their counters since the previous document. If a router cannot be
 queried, qdstat prints an error line in place of the document and exits with status 1.

@@ -29,18 +29,14 @@ func (t *Task) query(ctx context.Context, agent *client.Agent, notes io.Writer) 
 		return nil, err
 	}
 	var others report.Remote
-	if t.isOfBroker() && !t.opts.Directed && (t.opts.Network || (table.Len() == 0 && !report.ServesQueues(ctx, agent))) {
+	if t.isOfBroker() && !t.opts.Directed {
 		if others, err = report.QueryRemote(ctx, agent, t.opts.Type, t.args, 0, 0); err != nil {
 			return nil, err
 		}
 	}
-	own := ""
-	if t.opts.Network {
-		own = others.Self
-	}
-	entities := appendEntities([]any{}, table, own)
+	entities := appendEntities([]any{}, table, others.Self)
 	reported := slices.Clone(table.Names)
-	if t.isOfBroker() { // router is a valid column, which only the rows of other routers or of --network have
+	if t.isOfBroker() { // router is a valid column, unless -r or -d selects one
 		reported = append(reported, "router")
 	}
 	for _, other := range others.Tables {

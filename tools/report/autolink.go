@@ -13,14 +13,6 @@ func (a *addressState) privateConsumers() []clientLink {
 	return slices.DeleteFunc(slices.Clone(a.links), func(e clientLink) bool { return !a.private || e.dir != "out" || e.phase != "1" })
 }
 
-// excuseUnusedWaypoint drops the routers' reports that a waypoint has no consumer, if its queue has consumers with their own links.
-func (d *diagnosis) excuseUnusedWaypoint() {
-	isConsumed := func(q *queueState) bool { return q.live() && (q.consumers() > 0 || q.forwards()) }
-	if len(d.privateConsumers()) > 0 || slices.ContainsFunc(d.queues, isConsumed) {
-		d.reasons = slices.DeleteFunc(d.reasons, reason.awaitsConsumer)
-	}
-}
-
 // explainPrivateConsumers names the private consumers if none has given credit for a while. They may only be polling.
 func (d *diagnosis) explainPrivateConsumers() {
 	const idleSeconds = 10

@@ -37,11 +37,8 @@ func (p *routerView) printClients(frame bool) error {
 	}
 	of := func(link row) client { return clients[link.text("connectionId")] }
 
-	own := *links
-	own.Table = links.Where(func(values []any) bool {
-		link := row{links, values}
-		return link.text("linkType") == "endpoint" && !link.isTrue("internal") && (p.opts.Self == "" || of(link).container != p.opts.Self)
-	})
+	own, isListed := *links, p.clientLinkTest(conns)
+	own.Table = links.Where(func(values []any) bool { return isListed(row{links, values}) })
 	t := own.table("Links of Clients", selectColumns("router.link",
 		"id linkDir addr undeliveredCount unsettledCount deliveriesStuck blkd host container", append(addressColumns("owningAddr"),
 			column{head: "id", reads: "connectionId", cell: func(r row) string { return r.text("connectionId") }},
@@ -75,6 +72,17 @@ func (p *routerView) printClients(frame bool) error {
 	t.sortByIndex(func(a, b int) int { return slices.Compare(weights[a], weights[b]) })
 	p.printTable(t)
 	return nil
+}
+
+// clientLinkTest returns the test for whether --clients lists a link. It omits the tool's own.
+func (p *routerView) clientLinkTest(connections *rows) func(link row) bool {
+	isOwn := map[string]bool{}
+	for c := range connections.all() {
+		isOwn[c.text("identity")] = p.opts.Self != "" && c.text("container") == p.opts.Self
+	}
+	return func(link row) bool {
+		return link.text("linkType") == "endpoint" && !link.isTrue("internal") && !isOwn[link.text("connectionId")]
+	}
 }
 
 // abbreviate truncates a long name. Names of that length are usually random and carry no information.

@@ -29,7 +29,7 @@ func (n *snapshot) addNameStatus(address string) {
 		}
 	}
 	a := n.address(address)
-	a.reasons = append(found, a.reasons...)
+	a.reported = append(found, a.reported...)
 }
 
 // queryWatchedBrokers returns a router's knownBroker entities. A site would otherwise start to watch every broker of the fleet
@@ -68,7 +68,7 @@ func (n *snapshot) findOwners() {
 			continue
 		}
 		for name, a := range n.addresses {
-			if slices.ContainsFunc(a.reasons, func(r reason) bool { return r.code == codeBrokerDown }) {
+			if slices.ContainsFunc(a.reported, func(r reason) bool { return r.code == codeBrokerDown }) {
 				n.noteOwner(s, name, s.readNameStatus(name))
 			}
 		}
@@ -138,20 +138,18 @@ func (n *snapshot) runningMember(broker string) *routerState {
 	return nil
 }
 
-// spareRunningClusters replaces the suggestions to forget a cluster that has a running member.
-func (d *diagnosis) spareRunningClusters() {
-	for i := range d.reasons {
-		r := &d.reasons[i]
-		if r.awaited == "" {
-			continue
-		}
-		if member := d.net.runningMember(r.awaited); member != nil {
-			if end := strings.LastIndex(r.text, ". If that broker is gone"); end >= 0 {
-				r.text = r.text[:end]
-			}
-			r.awaited, r.hint, r.next = "", "A member of its cluster is running.", member.targetOption().qdstat("--cluster")
-		}
+// sparingRunningCluster returns r without its suggestion to forget a broker, if that is a cluster with a running member.
+func (n *snapshot) sparingRunningCluster(r reason) reason {
+	if r.awaited == "" {
+		return r
 	}
+	if member := n.runningMember(r.awaited); member != nil {
+		if end := strings.LastIndex(r.text, ". If that broker is gone"); end >= 0 {
+			r.text = r.text[:end]
+		}
+		r.awaited, r.hint, r.next = "", "A member of its cluster is running.", member.targetOption().qdstat("--cluster")
+	}
+	return r
 }
 
 // leaderlessMember returns a router that runs a broker of this name in a cluster without a leader, or nil. Such a broker is offline, but

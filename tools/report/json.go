@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -40,6 +41,25 @@ func listSection(key, entityType string) section {
 	return section{Key{key, entityType, false}, func(p *routerView) (any, error) { return p.entities(entityType, p.opts.Limit, nil) }}
 }
 
+// networkSection returns a section that lists the queues, topics or subscriptions that the text form lists, each with its router.
+func networkSection(key, entityType string) section {
+	return section{Key{key, entityType, false}, func(p *routerView) (any, error) {
+		own, err := p.query(entityType, nil, p.opts.Limit)
+		if err != nil {
+			return nil, err
+		}
+		others, more, err := p.queryOthers(own, nil)
+		p.unlisted = others.Missing
+		objects := []any{}
+		for _, table := range append([]*rows{own}, more...) {
+			for entity := range table.all() {
+				objects = append(objects, entity.jsonObject().With("router", cmp.Or(table.router, p.listed)))
+			}
+		}
+		return objects, err
+	}}
+}
+
 // nullIfRefused wraps s so that its value is null if the router refuses the query.
 func nullIfRefused(s section) section {
 	return section{s.Key, func(p *routerView) (any, error) {
@@ -72,9 +92,9 @@ var (
 	linksSection         = listSection("links", "router.link")
 	nodesSection         = listSection("nodes", "router.node")
 	addressesSection     = listSection("addresses", "router.address")
-	queuesSection        = listSection("queues", "queue")
-	topicsSection        = nullIfRefused(listSection("topics", "topic"))
-	subscriptionsSection = nullIfRefused(listSection("subscriptions", "subscription"))
+	queuesSection        = networkSection("queues", "queue")
+	topicsSection        = nullIfRefused(networkSection("topics", "topic"))
+	subscriptionsSection = nullIfRefused(networkSection("subscriptions", "subscription"))
 	brokersSection       = listSection("brokers", "broker")
 	clustersSection      = listSection("clusters", "brokerCluster")
 	membersSection       = listSection("members", "brokerMember")
@@ -88,7 +108,18 @@ var (
 	memorySection        = section{Key{Name: "memory", Single: true}, (*routerView).memoryObject}
 	groupsSection        = section{Key{Name: "vhostGroups"}, (*routerView).groupObjects}
 	logSection           = section{Key{Name: "log"}, (*routerView).logObjects}
-	edgesSection         = section{Key{Name: "edgeConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
+	unlistedSection      = section{Key{Name: "notKnown"}, func(p *routerView) (any, error) { return textList(p.unlisted), nil }}
+	replicatedSection    = section{Key{Name: "queues", EntityType: "queue"}, func(p *routerView) (any, error) {
+		return p.entities("queue", p.opts.Limit, isReplicated)
+	}}
+	clientLinksSection = section{Key{Name: "links", EntityType: "router.link"}, func(p *routerView) (any, error) {
+		conns, err := p.query("connection", []string{"identity", "container"}, 0)
+		if err != nil {
+			return nil, err
+		}
+		return p.entities("router.link", p.opts.Limit, p.clientLinkTest(conns))
+	}}
+	edgesSection = section{Key{Name: "edgeConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
 		return p.entities("connection", p.opts.Limit, func(conn row) bool { return conn.text("role") == "edge" })
 	}}
 	neighboursSection = section{Key{Name: "routerConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
@@ -143,6 +174,7 @@ func (r Report) writeJSON(ctx context.Context, open Open, nodes []string, p *rou
 
 func (r Report) routerObject(p *routerView, id string) (any, error) {
 	of := client.Map{{Key: "id", Value: id}}
+	p.listed = id
 	for _, s := range r.sections {
 		v, err := s.build(p)
 		if err != nil {

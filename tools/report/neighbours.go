@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -111,30 +110,9 @@ func (n *snapshot) addSaturated(s *routerState, conns *rows) {
 		for _, u := range shares {
 			if u.limited && u.address != "" {
 				a := n.address(u.address)
-				a.reasons = append(a.reasons, why)
+				a.reported = append(a.reported, why)
 			} else if u.limited {
 				n.slowedAnywhere = append(n.slowedAnywhere, why)
-			}
-		}
-	}
-}
-
-// dropNetworkSymptoms removes the reasons that a saturated connection explains. What a consumer's own router says about it stands.
-func (d *diagnosis) dropNetworkSymptoms() {
-	if !d.has(codeSaturated) {
-		return
-	}
-	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
-		return slices.Contains([]reasonCode{codeUnsettled, codeNoCredit, codeNotReading, codeUnmatched}, r.code) && (r.connection == "" || r.relay)
-	})
-}
-
-// doubtLateRouters qualifies the reasons that point to a router which has not answered in time: its messages may still be on their way.
-func (d *diagnosis) doubtLateRouters() {
-	for _, m := range d.net.missing {
-		for i := range d.reasons {
-			if r := &d.reasons[i]; m.late && r.code == codeUnsettled && r.router == m.id && r.connection == "" && r.reporter != nil {
-				r.severity, r.cause, r.next = max(r.severity, severityWarning), m.state()+".", r.reporter.targetOption().qdstat("--neighbours")
 			}
 		}
 	}

@@ -74,6 +74,19 @@ func yesOrNo(flag bool) string {
 	return "no"
 }
 
+// queryOthers returns the entities of the type of own at the other routers, unless the user has selected one router.
+func (p *routerView) queryOthers(own *rows, attributes []string) (others Remote, tables []*rows, err error) {
+	if p.network {
+		others, err = QueryRemote(p.ctx, p.agent, config.LongName(own.entityType), attributes, p.opts.Limit, own.Len())
+	}
+	for _, t := range others.Tables {
+		if t.Len() > 0 {
+			tables = append(tables, p.rowsOf(t.Table, t.Router, own.entityType))
+		}
+	}
+	return others, tables, err
+}
+
 // printBrokerTable prints this router's entities and those of the other routers, after a line for each broker that does not serve normally.
 // The columns in last follow the column router, which scripts find by its position.
 func (p *routerView) printBrokerTable(frame bool, title string, found *rows, shown []column, last ...column) error {
@@ -84,11 +97,9 @@ func (p *routerView) printBrokerTable(frame bool, title string, found *rows, sho
 	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	var others Remote
-	if p.network {
-		if others, err = QueryRemote(p.ctx, p.agent, config.LongName(found.entityType), found.Names, p.opts.Limit, found.Len()); err != nil {
-			return err
-		}
+	others, more, err := p.queryOthers(found, found.Names)
+	if err != nil {
+		return err
 	}
 	elsewhere := false
 	for b := range brokers.all() {
@@ -109,12 +120,6 @@ func (p *routerView) printBrokerTable(frame bool, title string, found *rows, sho
 	}
 	for _, note := range others.Missing {
 		fmt.Fprintln(p.out, p.safeLine(note))
-	}
-	var more []*rows
-	for _, t := range others.Tables {
-		if t.Len() > 0 {
-			more = append(more, p.rowsOf(t.Table, t.Router, found.entityType))
-		}
 	}
 	if len(more) > 0 {
 		shown = append(shown, column{head: "router", cell: func(r row) string { return cmp.Or(r.rows.router, others.Self) }})

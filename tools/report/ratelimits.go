@@ -23,15 +23,6 @@ func (n *snapshot) addIfSlowed(s *routerState, link row, at address) {
 	}
 }
 
-// excuseSlowedEdges keeps --doctor from reporting that a slowed edge router waits for its interior router.
-func (d *diagnosis) excuseSlowedEdges() {
-	for i, r := range d.reasons {
-		if r.relay && slices.Contains(d.net.slowedEdges, r.router) {
-			d.reasons[i].severity = severityNormal
-		}
-	}
-}
-
 // noteSlowedSenders adds a note for each connection with a slowed sender whose address is not known, such as an anonymous one.
 func (d *diagnosis) noteSlowedSenders() {
 	seen := map[string]bool{}

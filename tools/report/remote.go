@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	routing "qdrouter/address"
 	"qdrouter/config"
@@ -31,17 +30,12 @@ type RemoteTable struct {
 func selectsRouter(agent string) bool { return access.NamesRouter(routing.NameOf(agent)) }
 
 // networkBrokers returns the reply to GET-ROUTERS, which is empty for Qpid Dispatch.
-func networkBrokers(ctx context.Context, agent *client.Agent) (brokers []client.Map, err error) {
+func networkBrokers(ctx context.Context, agent *client.Agent) ([]client.Map, error) {
 	reply, err := agent.Invoke(ctx, "GET-ROUTERS", client.Map{{Key: "type", Value: config.LongName("queue")}}, nil)
 	if _, refused := errors.AsType[*client.StatusError](err); refused {
 		return nil, nil
 	}
-	list, _ := reply.([]any)
-	for _, item := range list {
-		broker, _ := item.(client.Map)
-		brokers = append(brokers, broker)
-	}
-	return brokers, err
+	return mapsIn(reply), err
 }
 
 func isSet(m client.Map, key string) bool {
@@ -53,12 +47,6 @@ func isSet(m client.Map, key string) bool {
 func Forwards(ctx context.Context, agent *client.Agent) bool {
 	brokers, _ := networkBrokers(ctx, agent) // the caller has a more important error
 	return len(brokers) > 0
-}
-
-// ServesQueues reports whether the agent's router has a broker that is online.
-func ServesQueues(ctx context.Context, agent *client.Agent) bool {
-	brokers, _ := networkBrokers(ctx, agent) // the next request has the same error
-	return slices.ContainsFunc(brokers, func(b client.Map) bool { return isSet(b, "local") && isSet(b, "online") })
 }
 
 // BrokerRouters returns the routers that have a broker, and whether each one's brokers are all online. It is empty after an error.

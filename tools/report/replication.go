@@ -44,6 +44,10 @@ func (p *routerView) printReplication(frame bool) error {
 	return nil
 }
 
+func isReplicated(queue row) bool {
+	return queue.text("site") != "log" && (queue.text("site") != "live" || queue.number("generateQueueEvents") != 0)
+}
+
 // replicatedQueues returns the table of the queues that are replicated to or from another site.
 func (p *routerView) replicatedQueues() (table, error) {
 	shown := selectColumns("queue", "name broker site msgDepth byteDepth replicaState")
@@ -56,7 +60,7 @@ func (p *routerView) replicatedQueues() (table, error) {
 		return t, err
 	}
 	for q := range all.all() {
-		if site := q.text("site"); site == "log" || (site == "live" && q.text("generateQueueEvents") == "0") {
+		if !isReplicated(q) {
 			continue
 		}
 		cells := make([]string, len(shown))

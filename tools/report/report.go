@@ -50,16 +50,16 @@ var Reports = []Report{
 		sections: []section{autoLinksSection}},
 	{Name: "linkroutes", Usage: "show link routes", show: (*routerView).printLinkRoutes,
 		sections: []section{linkRoutesSection}},
-	{Name: "queues", Usage: "show the queues of the network, or with -r, -d or --json those of one router", Added: true, show: (*routerView).printQueues,
-		sections: []section{queuesSection, brokersSection}},
+	{Name: "queues", Usage: "show the queues of the network, or with -r or -d those of one router", Added: true, show: (*routerView).printQueues,
+		sections: []section{queuesSection, brokersSection, unlistedSection}},
 	{Name: "topics", Usage: "show the topics, as --queues shows the queues", Added: true, show: (*routerView).printTopics,
-		sections: []section{topicsSection, nullIfRefused(brokersSection)}},
+		sections: []section{topicsSection, nullIfRefused(brokersSection), unlistedSection}},
 	{Name: "subscriptions", Usage: "show the subscriptions to those topics", Added: true, show: (*routerView).printSubscriptions,
-		sections: []section{subscriptionsSection, nullIfRefused(brokersSection)}},
+		sections: []section{subscriptionsSection, nullIfRefused(brokersSection), unlistedSection}},
 	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*routerView).printCluster,
 		sections: []section{clustersSection, membersSection}},
 	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*routerView).printReplication,
-		sections: []section{sourcesSection, bridgesSection, queuesSection}},
+		sections: []section{sourcesSection, bridgesSection, replicatedSection}},
 	{Name: "vhosts", Usage: "show vhosts", show: (*routerView).printVhosts,
 		sections: []section{vhostsSection}},
 	{Name: "vhostgroups", Usage: "show the user groups of vhosts", show: (*routerView).printVhostGroups,
@@ -71,7 +71,7 @@ var Reports = []Report{
 	{Name: "failures", Usage: "show recent refusals and failures, with their reasons", Added: true, show: (*routerView).printFailures,
 		sections: []section{routerSection, listenersSection, connectorsSection, failuresSection}},
 	{Name: "clients", Usage: "show client links with their hosts and backlogs, most congested first", Added: true,
-		show: (*routerView).printClients, sections: []section{connectionsSection, linksSection}},
+		show: (*routerView).printClients, sections: []section{connectionsSection, clientLinksSection}},
 	{Name: "neighbours", Usage: "show the round trip, throughput and queueing delay of connections to other routers", Added: true,
 		show: (*routerView).printNeighbours, sections: []section{neighboursSection}},
 	{Name: "all-entities", Usage: "show all entities; may be combined with --all-routers", show: (*routerView).printAllEntities, sections: []section{
@@ -169,6 +169,9 @@ type routerView struct {
 	opts    Options
 	rates   *rates // nil without --watch
 	out     io.Writer
+
+	listed   string   // the id of the router whose part of a JSON document is being built
+	unlisted []string // why that part lacks the queues of other routers
 
 	restrictedEdges []string // the connected edge routers that policy restricts; set by a survey
 }

@@ -68,7 +68,7 @@ func (a *routerAnswer) read(schemas *schemaCache, only string) {
 	a.queues, a.topics, a.subscriptions = query("queue"), query("topic"), query("subscription")
 	templates, topicTemplates := query("queueTemplate"), query("topicTemplate")
 	a.addresses = query("router.address", "name", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "blockedReason", "account")
-	a.links = query("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "deliveryCount", "acceptedCount", "rejectedCount",
+	a.links = query("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "linkName", "deliveryCount", "acceptedCount", "rejectedCount",
 		"undeliveredCount", "unsettledCount", "creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason", "peer")
 	if a.err == nil {
 		a.templates, a.topicTemplates = newTemplateSet(templates), newTemplateSet(topicTemplates)

@@ -13,12 +13,8 @@ import (
 	"qdrouter/management/client"
 )
 
-// addHint adds a likely explanation to the first reason, if that says that a broker or the other end of the address is missing.
-func (d *diagnosis) addHint() {
-	if len(d.reasons) == 0 {
-		return
-	}
-	r := &d.reasons[0]
+// withHint returns r with a likely explanation, if r says that a broker or the other end of the address is missing.
+func (d *diagnosis) withHint(r reason) reason {
 	for _, m := range d.net.missing {
 		if !m.forbidden && strings.HasPrefix(r.awaited, m.id+":") {
 			r.cause = m.state() + "."
@@ -33,19 +29,20 @@ func (d *diagnosis) addHint() {
 	}
 	lacksSender := r.code == codeNoSender || (r.mayBeOver && len(d.queues) == 0 && !d.hasLink("in"))
 	if !lacksSender && r.code != codeNoConsumer && r.code != codeNoSubscription {
-		return
+		return r
 	}
 	r.hint = d.similarAddress(!lacksSender)
-	d.hintAtMissingAutoLink(r)
+	d.hintAtMissingAutoLink(&r)
 	fault := d.net.networkFault()
 	switch {
 	case fault == "" && len(d.net.missing) > 0:
 		fault = fmt.Sprintf("Clients of router %s are not known: %s.", d.net.missing[0].id, d.net.missing[0].reason)
 	case len(d.queues)+len(d.topics) == 0: // the queue, the topic or the other client may be beyond the fault
 		r.cause = fault
-		return
+		return r
 	}
 	r.hint = strings.TrimSpace(r.hint + " " + fault)
+	return r
 }
 
 // similarAddress suggests an address with a similar name that has the missing end, or returns "".

@@ -1,7 +1,5 @@
 package report
 
-import "slices"
-
 // addIfPaused records an anonymous sender that the outage of one queue has paused for all addresses.
 func (n *snapshot) addIfPaused(s *routerState, link row, at address) {
 	if why, _ := s.blockedReason(link); at.text == "" && why.code == codeBrokerDown {
@@ -14,7 +12,7 @@ func (n *snapshot) addIfPaused(s *routerState, link row, at address) {
 // Elsewhere they are notes.
 func (d *diagnosis) explainPausedSenders() {
 	if d.has(codeNoSender) && d.hasLink("out") {
-		d.reasons = slices.Concat(d.net.pausedAnywhere, d.reasons)
+		d.reasons = append(d.reasons, d.net.pausedAnywhere...)
 		return
 	}
 	for _, r := range d.net.pausedAnywhere {

@@ -26,7 +26,8 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 	}
 	for _, tt := range tests {
 		q := diagnosis{address: "a", reasons: tt.reasons, addressState: &addressState{links: tt.ends}}
-		q.rankReasons()
+		q.explainMissingEnd()
+		q.conclude()
 		if got := string(q.reasons[0].code) + " " + q.reasons[0].connection; got != tt.want {
 			t.Errorf("%s: first is %q, want %q", tt.name, got, tt.want)
 		}
@@ -114,7 +115,7 @@ func TestUnreachableRouterComesFirst(t *testing.T) {
 	} {
 		n := &snapshot{missing: []unreachableRouter{tt.missing}, addresses: map[string]*addressState{}}
 		d := n.diagnose("work")
-		d.addHint()
+		d.reasons[0] = d.withHint(d.reasons[0])
 		var out strings.Builder
 		if d.print(&routerView{out: &out}); !strings.HasPrefix(out.String(), tt.want) {
 			t.Errorf("--why prints\n%s\nwant it to start with %q", &out, tt.want)
@@ -146,7 +147,7 @@ func TestLostPathSuggestsTheRouterThatReportsIt(t *testing.T) {
 
 func TestLateRouterIsNotBlamed(t *testing.T) {
 	n := &snapshot{missing: []unreachableRouter{silentRouter("A", client.Failf("Timeout", "Sending"))}, addresses: map[string]*addressState{}}
-	n.address("work").reasons = []reason{{code: "unsettled", router: "A", reporter: &routerState{routerView: &routerView{router: "B"}}}}
+	n.address("work").reported = []reason{{code: "unsettled", router: "A", reporter: &routerState{routerView: &routerView{router: "B"}}}}
 	r := n.diagnose("work").reasons[0]
 	if r.severity != severityWarning || !strings.Contains(r.cause, "slow") || r.nextStep().command.String() != "qdstat -r B --neighbours" {
 		t.Errorf("%+v, want a warning about the network", r)

@@ -77,3 +77,51 @@ func TestForgottenSecondConsumer(t *testing.T) {
 		}
 	})
 }
+
+func TestTimeToLiveInTheWrongUnit(t *testing.T) {
+	forNetworks(t, []string{multicast, QueueSection("orders")}, func(n *network) {
+		run, m := n.tap(tap.Selection{Address: "orders"}), Text("order")
+		m.Header = &amqp.Header{Durable: true, TTL: amqp.Some[uint32](60)}
+		n.sender("till", "orders").Put(m)
+		run.Expect(`enqueue .* durable=yes  ttl=60ms$`)
+	})
+}
+
+func withProperty(name string, value any) *amqp.Message {
+	m := Text("text")
+	m.ApplicationProperties = amqp.Map{{Key: name, Value: value}}
+	return m
+}
+
+func TestOneLastValueKeyForAll(t *testing.T) {
+	forNetworks(t, []string{multicast, Section("queue", Attributes{"name": "prices", "lastValueKey": "article"})}, func(n *network) {
+		plain, full := n.tap(tap.Selection{Address: "prices"}), n.tap(tap.Selection{Address: "prices", Bodies: true})
+		n.sender("pricing", "prices").Put(withProperty("article", "undefined"))
+		full.Expect(`properties=\{"article": "undefined"\}  body=text$`)
+		plain.Expect(`durable=no$`)
+	})
+}
+
+func TestSelectorOfAnotherType(t *testing.T) {
+	forNetworks(t, []string{multicast, QueueSection("sales")}, func(n *network) {
+		n.consumer("ledger", "sales", WithSelector("shop = 7"))
+		run := n.tap(tap.Selection{Address: "sales", Bodies: true, Outcomes: []string{"accepted"}})
+		n.sender("new", "sales").Put(withProperty("shop", "7"))
+		n.sender("old", "sales").Put(withProperty("shop", int32(8)))
+		run.Expect(`from=new@.* properties=\{"shop": "7"\}`, `from=old@.* properties=\{"shop": 8\}`)
+		n.ExpectReport(n.operator, "sales", `(?m)receiver .* ledger at \S+ +0 +shop = 7$`, `sender .* shop = 7`)
+	})
+}
+
+func TestOneGroupForAll(t *testing.T) {
+	forNetworks(t, []string{multicast, QueueSection("jobs")}, func(n *network) {
+		first, m := n.consumer("first", "jobs"), message("1", nil, "")
+		m.Properties.GroupID = amqp.Some("default")
+		run := n.tap(tap.Selection{Address: "jobs"})
+		n.sender("boss", "jobs").Put(m)
+		first.Receive(1)
+		n.consumer("second", "jobs")
+		run.Expect(`enqueue .* group=default$`)
+		n.ExpectReport(n.operator, "jobs", `(?s) first at \S+ +1 +-\n.* second at \S+ +0 +-\n`, `Not known`)
+	})
+}
