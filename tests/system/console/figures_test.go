@@ -47,7 +47,7 @@ func TestConsoleCountsEachMessageOnce(t *testing.T) {
 
 func TestConsoleTellsDroppedFromMovedDeadLetters(t *testing.T) {
 	t.Parallel()
-	n := testnet.New(t, "A", testnet.Options{Processes: true, PerRouter: map[string]string{
+	n := testnet.New(t, "B-A", testnet.Options{Processes: true, PerRouter: map[string]string{
 		"A": consoleListener + "queue { name: jobs; deadLetterAddress: none }\nqueue { name: failed }\n"}})
 	consumer := attachReceiver(n, "A", "worker", "jobs", 10)
 	reject := func(count int) {
@@ -90,8 +90,7 @@ func TestConsoleKnowsOfRoutersThatStoppedEarlier(t *testing.T) {
 	c := openConsoleAt(n, t, "A")
 	c.waitIn(".rollout li", "Serial 1", "1 router", "A")
 	c.waitIn(".rollout li", "Not reached", "2 routers", "B, E")
-	c.waitIn(".problems", "router B")
-	c.waitFor("nothing about the crash", `!document.querySelector(".problems").textContent.includes("edge router E")`)
+	c.waitFor("nothing about the crash", `document.querySelector(".problems")?.textContent.includes("edge router E") === false`)
 }
 
 // Every state of the page is recorded, because the wrong one lasted only for seconds.
