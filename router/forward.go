@@ -195,12 +195,12 @@ func (cr *connReader) countOffered(m *message, a *addressEntry) {
 	}
 }
 
-// isUncountedAtEdge reports whether an edge router has relayed m for an anonymous sender without
-// counting it. It has counted a multicast that its own consumers got too, and a message that an
-// exchange or a fallback has redirected.
+// isUncountedAtEdge reports whether an edge router has certainly relayed m for an anonymous sender
+// without counting it. It has counted a multicast that its own consumers got too. A message with
+// an address annotation may be a named sender's, on a streaming link.
 func (cr *connReader) isUncountedAtEdge(m *message) bool {
 	isRelayed := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior
-	return isRelayed && m.notes.Uplink == 0 && m.notes.Exchanges == 0 && m.notes.Phase == 0
+	return isRelayed && m.notes.To == nil && m.notes.Uplink == 0
 }
 
 // countIngress counts a delivery that an endpoint sent to an address (RT 6.2).
