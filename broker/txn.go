@@ -241,9 +241,6 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 			t.countCommitted(k)
 			return b, nil
 		}
-		if b == k.storeBatch { // the queues have joined the batch, and wait for it even if it stays empty
-			b.urgent = true
-		}
 	}
 	t.countOutcome(false)
 	for n := range t.queues {
