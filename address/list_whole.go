@@ -36,14 +36,10 @@ func (l *List) Narrowed(to string) (_ *List, ok bool) {
 	return NewList(append(others, to)), true
 }
 
-// maxMissing is the number of items at which [List.Missing] stops searching, because each word of a
-// pattern doubles the number of its spellings.
-const maxMissing = 6
-
-// Missing returns items that the list would need to allow a user every address that a pattern
-// matches, or nil if it allows them all. A pattern matches its words with a dot or a slash between
-// them, whereas a list of addresses compares bytes, and so needs each spelling. Addresses with an
-// empty word, such as "a..b", are not considered. In a list of patterns, one item must suffice.
+// Missing returns the items that the list lacks to allow a user the addresses that a pattern matches,
+// or nil. A pattern matches its words with a dot or a slash between them, whereas a list of addresses
+// compares bytes. The list must allow the pattern's leading words in one spelling, and whatever may
+// follow them. In a list of patterns, one item must suffice.
 func (l *List) Missing(p Pattern, user string) (items []string) {
 	words := p.normalTokens()
 	switch {
@@ -57,25 +53,39 @@ func (l *List) Missing(p Pattern, user string) (items []string) {
 	case len(words) == 0 || isWildcard(words[0]):
 		return []string{"*"}
 	}
-	// visit checks the addresses that have the words of start, as it spells them, and then rest.
-	var visit func(start string, rest []string)
-	visit = func(start string, rest []string) {
-		mayEnd := len(rest) == 0 || slices.Equal(rest, []string{"#"})
-		if mayEnd && !l.Has(start, user) {
-			items = append(items, start)
+	fixed := slices.IndexFunc(words, isWildcard)
+	if fixed < 0 {
+		fixed = len(words)
+	}
+	for _, start := range spellings(words[:fixed]) {
+		var lacking []string
+		if mayEnd := fixed == len(words) || slices.Equal(words[fixed:], []string{"#"}); mayEnd && !l.Has(start, user) {
+			lacking = append(lacking, start)
 		}
 		for _, next := range []string{start + ".", start + "/"} {
-			switch {
-			case len(rest) == 0, len(items) >= maxMissing, l.HasAllAfter(next, user):
-			case isWildcard(rest[0]):
-				items = append(items, next+"*")
-			default:
-				visit(next+rest[0], rest[1:])
+			if fixed < len(words) && !l.HasAllAfter(next, user) {
+				lacking = append(lacking, next+"*")
 			}
 		}
+		if lacking == nil {
+			return nil
+		}
+		if items == nil || len(lacking) < len(items) {
+			items = lacking
+		}
 	}
-	visit(words[0], words[1:])
 	return items
+}
+
+// maxHostWords is the most words of a tenant's host name that [spellings] considers.
+const maxHostWords = 8
+
+// spellings returns words joined by slashes, by dots, and as a host name with dots that a path follows.
+func spellings(words []string) (all []string) {
+	for host := 1; host < min(len(words), maxHostWords+1); host++ {
+		all = append(all, strings.Join(words[:host], ".")+"/"+strings.Join(words[host:], "/"))
+	}
+	return append(all, strings.Join(words, "."))
 }
 
 // hasPattern reports whether an item of a list of patterns matches every address that the words of

@@ -64,7 +64,7 @@ func (b *Broker) commitHandover(began time.Time) error {
 func (b *Broker) awaitPendingBatches() (complete bool) {
 	applied := make(chan struct{})
 	k := b.lock()
-	// A refused commit leaves its queues in a batch without operations, which only a callback gets submitted.
+	// A refused message or commit leaves its queues in a batch without operations, which only a callback gets submitted.
 	pending := k.progress.pending > 0 || len(k.storeBatch.nodes) > 0
 	if pending {
 		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { close(applied) })

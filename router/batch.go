@@ -179,7 +179,6 @@ type inDisposition struct {
 	state       amqp.Raw
 	settled     bool
 	noPath      bool // the address has no consumer, so credit is withheld (RT E47)
-	wasPaused   bool // the release has waited for returnPause
 }
 
 // An inCredit is credit to be returned to the sender on an incoming link.

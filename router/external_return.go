@@ -1,8 +1,13 @@
 package router
 
-import "time"
+import (
+	"time"
 
-// returnPause is how long the release of a broker's message waits if a stale route may have caused
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// returnPause is how long the release of a broker's message waits if a stale route has caused
 // it (QUEUE 12.4a). Routes converge within about a second, in which the message then uses four of
 // its delivery attempts. Brokers allow 10 or 20 by default.
 const returnPause = 250 * time.Millisecond
@@ -13,12 +18,12 @@ func (in *inLink) isSharedAutoLink() bool {
 	return in.conn.opts.Role == RoleRouteContainer && in.hasOwner() && !in.isRouted() && !in.usesQueue()
 }
 
-// pausesRelease defers the release r of d for returnPause if d came from a shared autolink and went
-// to no consumer of this router, and reports whether it did. A broker resends a released message at
+// pausesRelease defers the outcome r of d for returnPause if d came from a shared autolink and a router
+// has found no consumer for it, and reports whether it did. A broker resends a released message at
 // once and may count each attempt, so it would drop the message before a stale route is withdrawn.
 // A release with noPath needs no pause, because the link is drained.
 func (lc *lockedConn) pausesRelease(d *delivery, r *inDisposition) bool {
-	if r.wasPaused || r.noPath || !d.in.isSharedAutoLink() || d.wentToLocalConsumer() {
+	if !sameRaw(r.state, queuelink.ReleasedWithoutRoute) || r.noPath || !d.in.isSharedAutoLink() {
 		return false
 	}
 	if len(lc.pausedReleases) == 0 {
@@ -27,18 +32,8 @@ func (lc *lockedConn) pausesRelease(d *delivery, r *inDisposition) bool {
 			co.after(returnPause, func() { co.withConnLocked(c, (*lockedConn).sendPausedReleases) })
 		})
 	}
-	lc.pausedReleases = append(lc.pausedReleases, inDisposition{sess: r.sess, first: d.id, last: d.id, state: r.state, settled: true, wasPaused: true})
+	lc.pausedReleases = append(lc.pausedReleases, inDisposition{sess: r.sess, first: d.id, last: d.id, state: amqp.StateReleased, settled: true})
 	return true
-}
-
-func (d *delivery) wentToLocalConsumer() bool {
-	copies := d.copies()
-	for i := range copies {
-		if out := copies[i].out; out != nil && !out.conn.opts.Role.OfRouters() {
-			return true
-		}
-	}
-	return false
 }
 
 func (lc *lockedConn) sendPausedReleases(b *batch) {

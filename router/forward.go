@@ -3,6 +3,7 @@ package router
 import (
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/annotation"
 )
 
@@ -244,7 +245,7 @@ func (m *message) routingFailure() routingFailure {
 		return routingFailure{outcome: m.refusal}
 	}
 	wanted := m.hasConsumer()
-	return routingFailure{amqp.StateReleased, !wanted && !m.in.anonymous, wanted}
+	return routingFailure{queuelink.ReleasedWithoutRoute, !wanted && !m.in.anonymous, wanted}
 }
 
 // settleUnroutable releases, rejects or drops a message that has no destination, and returns or

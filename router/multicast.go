@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // multicast combines the outcomes of the copies of one delivery, because the sender gets only one
@@ -70,7 +71,7 @@ const (
 var (
 	stateModifiedFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 	statePlainRejected  = amqp.Raw(amqp.AppendRejected(nil, nil))
-	strengthState       = [...]amqp.Raw{nil, amqp.StateReleased, stateModifiedFailed, amqp.StateAccepted, statePlainRejected}
+	strengthState       = [...]amqp.Raw{nil, queuelink.ReleasedWithoutRoute, stateModifiedFailed, amqp.StateAccepted, statePlainRejected}
 )
 
 func strengthOf(state amqp.Raw) uint32 {

@@ -102,5 +102,5 @@ func (lc *lockedConn) interceptOutcome(d *delivery, r *inDisposition, code uint6
 	}
 	returns := code == amqp.CodeReleased || code == amqp.CodeModified
 	return lc.awaitsDetach(d, state) || (returns && lc.awaitsRevocation(d, state)) ||
-		(code == amqp.CodeReleased && lc.pausesRelease(d, r))
+		lc.pausesRelease(d, r)
 }

@@ -21,6 +21,10 @@ const propertyStopping amqp.Symbol = "qd.stopping"
 // field. The encoding equals [StateClientReleased], which occurs only on consumers' links.
 var ReleasedAtLimit = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x41}
 
+// ReleasedWithoutRoute is the outcome with which a router releases a message that it could give to no
+// consumer (QUEUE 12.4a). Only a qdrouter gets its one field.
+var ReleasedWithoutRoute = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x42}
+
 // More flow properties of a sender's broker link.
 const (
 	propertyWindow amqp.Symbol = "qd.window" // the credit that the sender needs to fill its path (QUEUE 3.18)

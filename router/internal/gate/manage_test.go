@@ -87,8 +87,8 @@ func TestRequestsThatOnlyLook(t *testing.T) {
 
 // A client's own link route needs no grant, but must not reach beyond the client's addresses.
 func TestLinkRoutesOfAClientWithoutAGrant(t *testing.T) {
-	who := Principal{Rights: &Rights{Sources: address.NewList([]string{"jobs*", "one/two", "one.two", "half/spelled"}), Targets: policyList("*")}}
-	for pattern, allowed := range map[string]bool{"jobs": true, "jobs.#": true, "one.two": true, "half.spelled": false, "one.#": false, "payroll": false, "#": false, "*.jobs": false} {
+	who := Principal{Rights: &Rights{Sources: address.NewList([]string{"jobs*", "one/two"}), Targets: policyList("*")}}
+	for pattern, allowed := range map[string]bool{"jobs": true, "jobs.#": true, "one.two": true, "one.#": false, "payroll": false, "#": false, "*.jobs": false} {
 		if got := who.CheckRoute(address.RouteKey(true, address.Pattern(pattern))) == nil; got != allowed {
 			t.Errorf("senders to %s: allowed %t", pattern, got)
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
 	"qdrouter/internal/access"
 	"qdrouter/internal/queuelink"
 )
@@ -18,14 +19,13 @@ var errRoutesAgent = errors.New("a link route for " + access.Agent + " needs the
 
 // CheckRoute returns an error unless the peer may create the link route key. Every router of the
 // network gives a route all links that its pattern matches, so a restricted peer needs the right to
-// each of those addresses. A client that may change the router could create any route.
+// those addresses in one spelling; see [Principal.MayServeRoute] for the others. A client that may change the router could create any route.
 func (who Principal) CheckRoute(key address.Key) error {
 	may := who.Permissions()
 	if access.RoutesAgent(key) && (!may.Change || may.Scope != access.Network) {
 		return errRoutesAgent
 	}
-	isRestrictedClient := who.Role == Client && who.Rights != nil && !may.Change
-	if !isRestrictedClient && !who.Trust.IsConfined() {
+	if !who.hasLimitedRoutes() {
 		return nil
 	}
 	sends, pattern, _ := key.Route()
@@ -46,6 +46,40 @@ func (who Principal) CheckRoute(key address.Key) error {
 	return who.checkRouted(pattern, own, sends)
 }
 
+// MayServeRoute reports whether a link route that the peer has created may take a link. A pattern also
+// matches other spellings of its words, which may be the names of another site or tenant.
+func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
+	if a.Coordinator != nil {
+		name = address.NameOf(queuelink.Coordinator)
+	}
+	own, isInSpace := strings.CutPrefix(name.String(), string(who.Tenant))
+	switch {
+	case !who.hasLimitedRoutes():
+		return isInSpace || a.Coordinator != nil
+	case !isInSpace && a.Coordinator == nil && who.Role == Client:
+		return false
+	}
+	list, _ := who.routedList(a.Role == amqp.RoleSender || a.Source == nil || own == queuelink.AnyTopic)
+	return list.Has(name.String(), who.User) || list.Has(own, who.User)
+}
+
+// hasLimitedRoutes reports whether the peer's link routes must lie within its lists of addresses.
+func (who Principal) hasLimitedRoutes() bool {
+	return who.Trust.IsConfined() || (who.Role == Client && who.Rights != nil && !who.Permissions().Change)
+}
+
+// routedList returns the list that limits the peer's link routes, and its setting. receives is true for
+// the routes on which the peer gets messages.
+func (who Principal) routedList(receives bool) (list *address.List, setting string) {
+	switch {
+	case who.Role != Client && who.Rights.Hosted != nil:
+		return who.Rights.Hosted, "hostedAddresses"
+	case receives:
+		return who.Rights.Sources, "sources"
+	}
+	return who.Rights.Targets, "targets"
+}
+
 // singleAddresses are reserved words that no address continues, so that as a prefix each needs only
 // the right to itself.
 var singleAddresses = []string{queuelink.Coordinator, queuelink.AnyTopic, access.Agent}
@@ -53,13 +87,7 @@ var singleAddresses = []string{queuelink.Coordinator, queuelink.AnyTopic, access
 // checkRouted returns an error that names the link route and the missing items, unless the peer may
 // serve all addresses that match a pattern. receives is true if the peer would get their messages.
 func (who Principal) checkRouted(route, addresses address.Pattern, receives bool) error {
-	list, setting := who.Rights.Targets, "targets"
-	switch {
-	case who.Role != Client && who.Rights.Hosted != nil:
-		list, setting = who.Rights.Hosted, "hostedAddresses"
-	case receives:
-		list, setting = who.Rights.Sources, "sources"
-	}
+	list, setting := who.routedList(receives)
 	if missing := list.Missing(addresses, who.User); missing != nil {
 		return fmt.Errorf("the link route '%s' needs '%s' among the %s of %s, because it matches those addresses",
 			route, strings.Join(missing, ", "), setting, cmp.Or(who.Rights.Group, "the user"))

@@ -7,7 +7,7 @@ import (
 	"qdrouter/address"
 )
 
-// EDGE 4.7: a restricted peer needs the right to every address that its link route matches.
+// EDGE 4.7: a restricted peer needs the right to the addresses that its link route matches.
 func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 	const in, out = true, false
 	all := policyList("*")
@@ -27,18 +27,19 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		{site(sourceList("acme/*")), in, "globex/#", "'globex, globex.*, globex/*' among the sources"},
 		{site(sourceList("acme/*")), in, "acme/#", "'acme, acme.*' among the sources"},
 		{site(sourceList("acme/*")), in, "acme/*/q", "'acme.*' among the sources"},
-		{site(sourceList("acme/*")), in, "acme/eu/#", "'acme.eu, acme.eu.*, acme.eu/*' among the sources"},
-		{site(sourceList("acme/*")), in, "acme/eu", "'acme.eu' among the sources"},
+		{site(sourceList("acme/*")), in, "acme/eu/#", ""},
+		{site(sourceList("acme/*")), in, "acme/eu", ""},
+		{site(sourceList("acme.eu/*")), in, "acme.eu/jobs/#", ""},
 		{site(sourceList("acme/* acme.eu*")), in, "acme/eu/#", ""},
 		{site(sourceList("acme/* acme.eu*")), in, "acme.eu.a.*.b", ""},
-		{site(sourceList("acme/* acme.eu*")), out, "acme/eu", "'acme.eu, acme/eu' among the targets"},
+		{site(sourceList("acme/* acme.eu*")), out, "acme/eu", "'acme/eu' among the targets"},
 		{site(sourceList("shop.*")), in, "shop/#", "'shop, shop/*' among the sources"},
 		{site(sourceList("shop*")), in, "shop/#", ""},
 		{site(sourceList("shop shop.* shop/*")), in, "shop/#", ""},
 		{site(sourceList("shop.* shop/*")), in, "shop.#.*", ""},
 		{site(sourceList("shop")), in, "shop", ""},
 		{site(sourceList("shop")), in, "shop/#", "'shop.*, shop/*' among the sources"},
-		{site(sourceList("other")), in, address.Pattern(strings.Repeat("a.", 60) + "*"), "'a.a.a."},
+		{site(sourceList("other")), in, address.Pattern(strings.Repeat("a.", 60) + "*"), "'a/a/a/"},
 
 		{site(sourcePatterns("shop.#")), in, "shop/#", ""},
 		{site(sourcePatterns("shop.#")), in, "shop/eu/*/q", ""},
@@ -60,7 +61,8 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		{site(sourceList("$subscription")), out, "#", "'*' among the targets"},
 
 		{Principal{Role: Edge}, in, "#", ""},
-		{Principal{Rights: sourceList("site/*")}, in, "site/jobs", "'site.jobs' among the sources"},
+		{Principal{Rights: sourceList("site/*")}, in, "site/jobs", ""},
+		{Principal{Rights: sourceList("site/*")}, in, "other/jobs", "'other/jobs' among the sources"},
 		{Principal{Rights: sourceList("jobs*"), Tenant: "acme.eu/"}, in, "acme.eu/jobs/#", ""},
 		{Principal{Rights: sourceList("jobs*"), Tenant: "acme/"}, in, "acme/#", "'*' among the sources"},
 		{Principal{Rights: sourceList("jobs*"), IsManager: true}, in, "#", ""},

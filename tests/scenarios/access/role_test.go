@@ -78,7 +78,7 @@ func TestSiteWithALinkRouteNeedsNoManagement(t *testing.T) {
 		hub := Interior(t, "H", VhostPolicy)
 		site := Edge(t, "E", Section("linkRoute", Attributes{"prefix": "site/routed", "direction": "in", "containerId": "app"}))
 		containers := site.Listen(Attributes{"role": "route-container"})
-		site.ConnectTo(hub.Group("sites", "edge", `"sources": "site/*, site.routed*", "targets": "site/*", "managementScope": "none"`))
+		site.ConnectTo(siteListener(hub, "sites"))
 		Start(hub, site)
 		time.Sleep(10 * time.Second)
 		DialAs(t, containers, "app")

@@ -27,15 +27,15 @@ func expectRefusedRoute(t *Simulation, site *Router, pattern, needed string) {
 	}
 }
 
-// EDGE 4.7: a restricted site's link routes take its own addresses at every router, and no other address at any.
+// EDGE 4.7: a restricted site's link routes take its own addresses at every router, and no other.
 func TestLinkRoutesOfARestrictedSite(t *testing.T) {
 	t.Parallel()
-	for multiTenant, sources := range map[string]string{"yes": "*, acme.ext*", "no": "acme/*, acme.ext*"} {
+	for multiTenant, sources := range map[string]string{"yes": "*", "no": "acme/*"} {
 		Simulated(t, "multiTenant "+multiTenant, func(t *Simulation) {
 			broker := Interior(t, "X", StoreSection(t), QueueSection("acme/ext/q"))
-			hub := Interior(t, "H", VhostPolicy, RouterVhost("acme", BothLists("s", sources)), StoreSection(t), QueueSection("payroll"), QueueSection("acme.eu/orders"))
+			hub := Interior(t, "H", VhostPolicy, RouterVhost("acme", BothLists("s", sources)), StoreSection(t), QueueSection("payroll"), QueueSection("acme.eu/orders"), QueueSection("acme.ext/q"))
 			interior, edge := Interior(t, "B").Join(hub), Edge(t, "F").Join(hub)
-			site := Edge(t, "E", routesTo(broker, "#", "acme/#", "acme/eu/#", "acme/ext/#")...)
+			site := Edge(t, "E", routesTo(broker, "#", "acme/#", "acme/ext/#")...)
 			site.ConnectTo(hub.Listen(Attributes{"role": "edge", "multiTenant": multiTenant, "policyVhost": "acme"}))
 			Start(broker)
 			Start(hub, interior, edge, site)
@@ -47,9 +47,10 @@ func TestLinkRoutesOfARestrictedSite(t *testing.T) {
 				}
 				host.ExpectQueued(name, "H", "B", "F")
 			}
+			hub.Publish("acme.ext/q", "another spelling")
+			hub.ExpectQueued("acme.ext/q", "another spelling")
 			expectRefusedRoute(t, site, "#", "*")
 			expectRefusedRoute(t, site, "acme/#", "acme, acme.*")
-			expectRefusedRoute(t, site, "acme/eu/#", "acme.eu, acme.eu.*, acme.eu/*")
 		})
 	}
 }
@@ -73,5 +74,36 @@ func TestLinkRoutesOfARostersSite(t *testing.T) {
 			host.ExpectQueued(name, "hub1", "hub2")
 		}
 		expectRefusedRoute(t, site.Router, "#", "*")
+	})
+}
+
+// EDGE 4.7: the link routes of a template are accepted with the template.
+func TestTemplateOfARestrictedSiteHasItsRoutes(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H", VhostPolicy)
+		site := Edge(t, "E", StoreSection(t), Section("queueTemplate", Attributes{"prefix": "site/jobs"}))
+		site.ConnectTo(hub.Group("sites", "edge", BothLists("s", "site/*")))
+		Start(hub, site)
+		time.Sleep(time.Minute)
+		if got := fmt.Sprint(hub.Query(t, "router.address", "name")); !strings.Contains(got, "Csite/jobs") {
+			t.Errorf("the hub has the addresses %s, and the site the problems %v", got, site.Problems())
+		}
+	})
+}
+
+// EDGE 4.7: the pattern acme/# also matches the names of the tenant acme.eu.
+func TestTenantsLinkRouteTakesNoOtherTenant(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H", VhostPolicy, RouterVhost("acme", AnyAddress), RouterVhost("acme.eu", AnyAddress), StoreSection(t), QueueSection("acme.eu/orders"))
+		own, other := hub.Listen(Attributes{"multiTenant": "yes", "policyVhost": "acme"}), hub.Listen(Attributes{"multiTenant": "yes", "policyVhost": "acme.eu"})
+		Start(hub)
+		agent := TenantsAgent(t, DialAs(t, own, "app").Session())
+		if _, err := agent.Create("router.connection.linkRoute", "r", Attributes{"pattern": "acme/#", "direction": "in"}); err != nil {
+			t.Fatal(err)
+		}
+		DialAs(t, other, "producer").Session().Sender(Named, "orders").Put(Text("m"))
+		hub.ExpectQueued("acme.eu/orders", "m")
 	})
 }

@@ -35,20 +35,17 @@ func TestStaleRouteUsesFewAttempts(t *testing.T) {
 	}
 }
 
-// TestReleaseOnTheSharedLink measures when a consumer gets a message again that it has released (QUEUE 12.4a).
-func TestReleaseOnTheSharedLink(t *testing.T) {
+// TestConsumersReleaseKeepsTheOrder checks that only a router's own release is paused (QUEUE 12.4a).
+func TestConsumersReleaseKeepsTheOrder(t *testing.T) {
 	t.Parallel()
-	for want, w := range map[time.Duration]way{0: ways[0], 250 * time.Millisecond: ways[2]} {
-		forWays(t, "", []way{w}, func(n *network) {
-			b := n.startWith(standin.Settings{}, Attributes{"mode": "shared"})
-			l := n.receiver()
-			l.Grant(10)
-			b.Put(jobs, Number(0))
-			d := l.Expect("0")[0]
-			start := time.Now()
-			Release(d)
-			l.Expect("0")
-			n.expect("the time until the redelivery", time.Since(start).Truncate(50*time.Millisecond), want)
-		})
-	}
+	forWays(t, "", phasedWays, func(n *network) {
+		b := n.startWith(standin.Settings{}, Attributes{"mode": "shared"})
+		l := n.receiver()
+		l.Grant(10)
+		b.Put(jobs, Number(0))
+		Release(l.Expect("0")[0])
+		time.Sleep(100 * time.Millisecond)
+		b.Put(jobs, Number(1))
+		l.Expect("0", "1")
+	})
 }

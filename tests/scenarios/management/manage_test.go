@@ -353,13 +353,18 @@ func TestToolsListTheNetworksQueues(t *testing.T) {
 	for _, r := range []*Router{leader, follower, site} {
 		awaitTool(r, "qdstat --queues", both)
 		awaitTool(r, "qdstat --topics", `\n +news +broker `)
-		awaitTool(r, "qdmanage query --type queue name --network --indent -1", `\{"name": "local", "router": "E"\}`)
+		for name, host := range map[string]string{"local": "E", "orders": leader.ID} {
+			awaitTool(r, "qdmanage query --type queue name --indent -1", fmt.Sprintf(`\{"name": %q, "router": %q\}`, name, host))
+			awaitTool(r, "qdstat --queues --json", fmt.Sprintf(`(?s)"name": %q,.*"router": %q`, name, host))
+			awaitTool(r, "qdstat --queues --csv", fmt.Sprintf(`(?m)^"%s",.*,"%s",`, name, host))
+		}
 	}
-	awaitTool(follower, "qdmanage query --type queue name --indent -1", `\{"name": "orders", "router": "`+leader.ID+`"\}`)
-	awaitTool(leader, "qdmanage query --type queue name --indent -1", `^\[\{"name": "orders"\}\]\n$`)
+	awaitTool(leader, "qdmanage query --type queue name --network --indent -1", `\{"name": "local", "router": "E"\}`)
+	awaitTool(follower, "qdmanage query --type queue name --indent -1 -r "+leader.ID, `^\[\{"name": "orders"\}\]\n$`)
 	awaitTool(follower, "qdmanage create --type queue --name invoices", `"durable": true`)
 	awaitTool(follower, "qdmanage send invoices hello", `^$|sent`)
 	awaitTool(site, "qdmanage browse --name invoices", `"body": "hello"`)
 	site.Process.Kill()
 	awaitTool(follower, "qdstat --queues", "The list lacks broker broker of router E, which is offline")
+	awaitTool(follower, "qdstat --queues --json", `"notKnown": \[\s*"The list lacks broker broker of router E`)
 }
