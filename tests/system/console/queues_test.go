@@ -42,6 +42,7 @@ func (c *console) checkFits() {
 		}
 		c.waitFor(fmt.Sprint("a page that fits ", width, " pixels"),
 			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(".scroll, thead tr")].every(e => e.scrollWidth <= e.clientWidth)`, width))
+		c.saveScreenshot(width)
 	}
 }
 
@@ -121,7 +122,7 @@ func TestConsoleQueuePage(t *testing.T) {
 	} {
 		c.fill(name, value)
 	}
-	c.waitFor("the check boxes", `[...document.querySelectorAll(".publish [type=checkbox]")].map(box => box.checked = true).length == 2`)
+	c.waitFor("the check boxes", `[...document.querySelectorAll(".publish [type=checkbox]")].map(box => box.checked || box.click()).length == 2`)
 	c.click("Publish message")
 	c.waitText(`the value "many" of the application property "litres" is not a valid long`)
 	c.fill("propertyValue", "9007199254740993")

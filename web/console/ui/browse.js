@@ -6,6 +6,7 @@ import { duration, octets } from "./format.js";
 import { placeOf } from "./model.js";
 import { Facts, Verdict } from "./parts.js";
 import { manageQueue, MessageActions } from "./queue-actions.js";
+import { amend, useKeptInStep } from "./route.js";
 import { messageOf } from "./widgets.js";
 
 const PAGE_SIZE = 20;
@@ -39,49 +40,50 @@ const isMap = (value) => typeof value === "object" && value !== null && !Array.i
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === "string" && value !== "" ? value : JSON.stringify(value));
 
-/** @param {{queue: import("./model.js").Queue, network: import("./model.js").Network, searched: (selector: string) => void}} props */
-export function Browser({ queue, network, searched }) {
-  const [selector, setSelector] = useState("");
-  useEffect(() => { // the queue's actions apply to the messages that are shown
-    searched(selector);
-    return () => searched("");
-  }, [selector]);
+/** @param {{queue: import("./model.js").Queue, network: import("./model.js").Network, at: import("./model.js").Route}} props */
+export function Browser({ queue, network, at }) {
+  const selector = at.selector ?? "";
+  const [typed, setTyped] = useKeptInStep("selector", selector);
   const [report, setReport] = useState("");
   const status = useRef(/** @type {HTMLElement | null} */ (null));
-  // The first position of each page up to the current one. A new array reloads the page.
-  const [starts, setStarts] = useState(/** @type {number[]} */ ([]));
+  const starts = at.from?.split(",") ?? []; // the first position of each page up to the current one
+  /** @param {(string | number)[]} positions */
+  const setStarts = (positions) => amend({ from: positions.join(",") });
+  const [refreshes, setRefreshes] = useState(0);
+  const refresh = () => setRefreshes((n) => n + 1);
   const [page, setPage] = useState(/** @type {{messages?: Message[], error?: string}} */ ({}));
   useEffect(() => {
     let current = true;
     setPage({});
     // One extra message shows whether there is a next page.
-    manageQueue(queue, "BROWSE", { selector: selector || undefined, from: starts.at(-1), count: PAGE_SIZE + 1 }).then(
+    manageQueue(queue, "BROWSE", { selector: selector || undefined, from: starts.length ? Number(starts.at(-1)) : undefined, count: PAGE_SIZE + 1 }).then(
       (messages) => current && (messages.length || !starts.length ? setPage({ messages }) : setStarts(starts.slice(0, -1))), // a later page may have become empty
       (error) => current && setPage({ error: messageOf(error) }),
     );
     return () => void (current = false);
-  }, [starts]);
-  /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
+  }, [selector, at.from, refreshes]);
+  /** @param {SubmitEvent} event */
   function search(event) {
     event.preventDefault();
-    setSelector(String(new FormData(event.currentTarget).get("browseSelector")).trim());
+    amend({ selector: typed.trim(), from: "" });
     setReport("");
-    setStarts([]);
+    refresh();
   }
   useEffect(() => void (report && status.current?.focus()), [report]); // the message that had the focus is gone
   /** @param {string} text */
   function done(text) {
     setReport(text);
-    setStarts([...starts]);
+    refresh();
   }
   const { messages, error } = page;
   const next = messages?.[PAGE_SIZE];
   return html`<div class="browser">
     <div class="title"><p class="quiet">The waiting messages of ${placeOf(queue)}. Browsing does not consume them.</p>
-      <span class="actions"><button onclick=${() => setStarts([...starts])}>Refresh</button>
+      <span class="actions"><button onclick=${refresh}>Refresh</button>
         <button disabled=${!starts.length} onclick=${() => setStarts(starts.slice(0, -1))}>Previous</button>
         <button disabled=${!next} onclick=${() => next && setStarts([...starts, next.position])}>Next</button></span></div>
-    <form class="selector" onsubmit=${search}><input name="browseSelector" aria-label="JMS selector" placeholder="JMS selector, such as region = 'eu'" /><button>Search</button></form>
+    <form class="selector" onsubmit=${search}><input name="browseSelector" aria-label="JMS selector" placeholder="JMS selector, such as region = 'eu'" value=${typed}
+      oninput=${(/** @type {{currentTarget: HTMLInputElement}} */ e) => setTyped(e.currentTarget.value)} /><button>Search</button></form>
     ${report && html`<p ref=${status} class="report" role="status" tabindex="-1">${report}</p>`}
     ${error && html`<${Verdict} state="bad">${error}<//>`}
     ${messages?.length === 0 && html`<p class="quiet empty">${selector ? "No waiting message matches the selector." : "No messages are waiting."}</p>`}

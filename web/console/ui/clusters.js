@@ -58,9 +58,9 @@ export function Clusters({ store: { network, session }, at }) {
     ${network.clusters?.map((c) => html`<${ClusterView} key=${c.key} cluster=${c} network=${network} mayChange=${session.mayChange} filter=${at.filter} />`)
       ?? html`<div><h2>Clusters</h2><p class="quiet">No cluster is configured.</p></div>`}
     <div class="replication"><h2>Site replication</h2>
-      <${Table} rows=${network.replication ?? []} columns=${REPLICATION_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Name" }} empty="No replication is configured." /></div>
+      <${Table} id="replication" rows=${network.replication ?? []} columns=${REPLICATION_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Name" }} empty="No replication is configured." /></div>
     <div class="brokers"><h2>Brokers</h2>
-      <${Table} rows=${network.brokers ?? []} columns=${BROKER_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Broker" }} empty="No router has an embedded broker." /></div>
+      <${Table} id="brokers" rows=${network.brokers ?? []} columns=${BROKER_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Broker" }} empty="No router has an embedded broker." /></div>
   </section>`;
 }
 
@@ -94,6 +94,6 @@ function ClusterView({ cluster, network, mayChange, filter }) {
         <label>New leader <select name="member" required>${followers.map((m) => html`<option key=${m.id} value=${m.id}>${m.id} on router ${m.router}</option>`)}</select></label>
       <//>`}</div>
     <${Verdict} state=${health.state}>${health.text}<//>
-    <${Table} rows=${cluster.members} columns=${columns} filter=${filter} rowKey=${(/** @type {Member} */ m) => m.id} sort=${{ name: "Member" }} empty="" />
+    <${Table} id="members" rows=${cluster.members} columns=${columns} filter=${filter} rowKey=${(/** @type {Member} */ m) => m.id} sort=${{ name: "Member" }} empty="" />
   </div>`;
 }

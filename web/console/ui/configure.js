@@ -35,13 +35,13 @@ export function Configure({ store, at, go }) {
     <nav class="types">${types.map(({ name }) => html`<button class=${name === type ? "on" : ""} aria-pressed=${name === type} onclick=${() => go({ page: "configure", router, type: name })}>${name}</button>`)}</nav>
     <p class="quiet">${shape.description}</p>
     ${error && html`<${Verdict} state="bad">${error}<//>`}
-    ${rows && html`<${Table} key=${type} rows=${rows} filter=${at.filter} rowKey=${(r) => r.identity} sort=${{ name: "name" }} columns=${columns} chosen=${at.entity}
+    ${rows && html`<${Table} rows=${rows} filter=${at.filter} rowKey=${(r) => r.identity} sort=${{ name: "name" }} columns=${columns} chosen=${at.entity}
       choose=${(r) => go({ ...at, page: "configure", router, type, entity: r.identity })} empty=${tab ? `This router hosts no ${tab}.` : `No ${type} entities are configured.`} />`}
     ${rows?.length === MAX_ROWS && html`<p class="quiet">Showing only the first ${MAX_ROWS} entities. <code>qdmanage query</code> lists all.</p>`}
     ${tab && html`<p><a href=${"#" + tab}>Show the ${tab} of the whole network</a></p>`}
-    ${mayCreate && html`<p><button class="primary" onclick=${() => go({ page: "configure", router, type, entity: "" })}>New ${type}</button></p>`}</div>
+    ${mayCreate && html`<p><button class="primary" onclick=${() => go({ ...at, router, type, entity: "" })}>New ${type}</button></p>`}</div>
     ${entity && html`<${Panel} of=${"entity " + at.entity}><${Form} key=${`${router} ${type} ${at.entity}`} shape=${shape} entity=${entity} network=${network} router=${router} mayChange=${session.mayChange}
-      done=${() => (load(), go(tab && at.entity === "" ? { page: tab } : { page: "configure", router, type }))} cancel=${() => go({ page: "configure", router, type })} /><//>`}
+      done=${() => (load(), go(tab && at.entity === "" ? { page: tab } : { ...at, entity: undefined }))} cancel=${() => go({ ...at, entity: undefined })} /><//>`}
   </section>`;
 }
 

@@ -2,6 +2,7 @@
 
 import { html } from "htm/preact";
 import * as api from "./api.js";
+import { Few } from "./fold.js";
 import { placeOf, plural } from "./model.js";
 import { Action, consentOf, usePolled } from "./widgets.js";
 
@@ -12,9 +13,6 @@ import { Action, consentOf, usePolled } from "./widgets.js";
 
 /** The most names that one sentence lists. */
 const MAX_NAMES = 5;
-
-/** @param {{name: string}[]} entities */
-const namesOf = (entities) => entities.slice(0, MAX_NAMES).map((e) => e.name).join(", ") + (entities.length > MAX_NAMES ? ` and ${entities.length - MAX_NAMES} more` : "");
 
 /**
  * Returns the queues and topics of the target's broker, with their settings. Subscriptions have those of their topics.
@@ -43,7 +41,7 @@ function Dependents({ target, network }) {
   ];
   return html`
     ${consumers > 0 && html`<p>It has ${plural(consumers, "consumer")}, which will be detached.</p>`}
-    ${users.map(([text, entities]) => entities.length > 0 && html`<p>${text}: <b>${namesOf(entities)}</b>.</p>`)}
+    ${users.map(([text, entities]) => entities.length > 0 && html`<p>${text}: <b><${Few} id=${text} items=${entities.map((e) => e.name)} most=${MAX_NAMES} /></b>.</p>`)}
     ${error && html`<p>Cannot tell whether it takes dead letters: ${error}</p>`}`;
 }
 

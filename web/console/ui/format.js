@@ -49,9 +49,3 @@ export function clock(text) {
   const time = t.toLocaleTimeString([], { hour12: false });
   return t.toDateString() === new Date().toDateString() ? time : `${t.toLocaleDateString()} ${time}`;
 }
-
-/** Many items in as many words as fit: "a, b and 3 more". */
-export function few(items, most = 3) {
-  if (items.length <= most) return items.join(", ");
-  return `${items.slice(0, most).join(", ")} and ${items.length - most} more`;
-}

@@ -2,16 +2,17 @@
 
 import { html } from "htm/preact";
 import { render } from "preact";
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import * as api from "./api.js";
 import { Clusters } from "./clusters.js";
 import { Configure } from "./configure.js";
 import { Heading } from "./heading.js";
-import { hashOf } from "./model.js";
+import { keepFor } from "./kept.js";
 import { Log, Network, Problems, Refused } from "./network.js";
 import { Table } from "./parts.js";
 import { Badge } from "./problems.js";
 import { Queues } from "./queues.js";
+import { amend, currentRoute, go, listRoute, usePosition, useRoute } from "./route.js";
 import { store, useStore, whoAmI } from "./store.js";
 import { Subscriptions } from "./subscriptions.js";
 import "./text.js";
@@ -27,24 +28,6 @@ const groups = Object.entries({
   Configure: [["configure", "Configure", Configure, "0"]],
 });
 const pages = groups.flatMap(([, members]) => members);
-
-// What is open stands behind the #, so that a view can be sent to a colleague: #addresses?address=orders
-function read() {
-  const [page, rest] = location.hash.slice(1).split("?");
-  return { page: page || "problems", ...Object.fromEntries(new URLSearchParams(rest)) };
-}
-
-const go = (route) => void (location.hash = hashOf(route));
-
-function useRoute() {
-  const [at, setAt] = useState(read);
-  useLayoutEffect(() => { // useEffect would listen a frame later, and miss a change in between
-    const moved = () => setAt(read());
-    addEventListener("hashchange", moved);
-    return () => removeEventListener("hashchange", moved);
-  }, []);
-  return at;
-}
 
 // Not a password field, which the browser would offer to save.
 const TokenField = () => html`<label>Token <input name="token" class="masked" autocomplete="off" autocapitalize="off" spellcheck=${false} autofocus required /></label>`;
@@ -97,15 +80,32 @@ function App() {
   const [theme, nextTheme] = useTheme();
   const search = useRef(null);
   const [help, setHelp] = useState(false);
+  const [logoutError, setLogoutError] = useState("");
+  usePosition();
+
+  async function logOut() {
+    setLogoutError("");
+    try {
+      await api.logout();
+    } catch (refusal) {
+      return setLogoutError(refusal.message);
+    }
+    await whoAmI();
+    keepFor(null);
+  }
+  // The diagram has no list, so the filter searches the addresses.
+  const filter = (text) => (currentRoute().page === "network" ? go({ page: "addresses", filter: text }) : amend({ filter: text }));
 
   // Out of a field, then out of what is open, the innermost first.
   function escape(e) {
-    const now = read();
+    const now = currentRoute();
     const open = ["entity", "client", "subscription", "queue", "address", now.page === "network" && "router", "filter"].find((name) => name && now[name] != null);
     if (document.querySelector("dialog[open]")) return; // the list of shortcuts closes by itself
-    if (e.target === search.current) go({ ...now, filter: undefined });
+    if (e.target === search.current) amend({ filter: "" });
     if (/^(INPUT|SELECT|TEXTAREA)$/.test(e.target.tagName)) return e.target.blur();
-    if (open) go({ ...now, [open]: undefined });
+    if (open === "filter") amend({ filter: "" });
+    else if (open === "queue" || open === "address") go(listRoute(now.page));
+    else if (open) go({ ...now, [open]: undefined });
   }
   useEffect(() => {
     const pressed = (e) => {
@@ -133,13 +133,14 @@ function App() {
       <nav aria-label="sections">${groups.map(([title, members], i) => html`<a href=${"#" + members[0][0]} aria-current=${members === siblings ? "true" : undefined}>${title}${
         i === 0 && html`<${Badge} network=${network} />`}</a>`)}</nav>
       <input ref=${search} type="search" placeholder="Filter  /" aria-label="filter" value=${at.filter ?? ""}
-        oninput=${(e) => go({ ...(at.page === "network" ? { page: "addresses" } : { page: at.page, router: at.router, type: at.type, topic: at.topic, problems: at.problems }), filter: e.target.value || undefined })} />
+        disabled=${at.view === "messages" || at.view === "publish"} oninput=${(e) => filter(e.target.value)} />
       <button class="plain roomy" title="Keyboard shortcuts (?)" aria-label="keyboard shortcuts" onclick=${() => setHelp(true)}>?</button>
       <button class="plain" title="Switch theme (t)" aria-label=${`theme: ${theme}`} onclick=${nextTheme}>${{ auto: "◐", dark: "●", light: "○" }[theme]}</button>
-      ${session.user && html`<button class="plain logout" title=${session.mayChange ? "" : "You cannot change the router, browse or tap. You can publish and consume where your policy allows it."} onclick=${() => api.logout().then(whoAmI)}>Log out<span class="roomy"> ${session.user}</span></button>`}
+      ${session.user && html`<button class="plain logout" title=${session.mayChange ? "" : "You cannot change the router, browse or tap. You can publish and consume where your policy allows it."} onclick=${logOut}>Log out<span class="roomy"> ${session.user}</span></button>`}
     </header>
     ${siblings.length > 1 && html`<nav class="pages" aria-label="pages">${siblings.map(([name, title]) => html`<a href=${"#" + name} aria-current=${name === pageName ? "page" : undefined}>${title}</a>`)}</nav>`}
     ${error && html`<p class="lost" role="status">${error} Showing data from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}
+    ${logoutError && html`<p class="lost" role="alert">The logout has failed, so you may still be logged in. ${logoutError}</p>`}
     <main><${Heading} title=${[at.queue ?? at.address ?? at.topic, pageTitle].filter(Boolean).join(" - ")} router=${network.self} /><${Page} store=${store} at=${at} go=${go} Table=${Table} /></main>
     ${help && html`<dialog ref=${(d) => d && !d.open && d.showModal()} onclose=${() => setHelp(false)} onclick=${() => setHelp(false)}><h2>Keyboard shortcuts</h2><dl>
       ${pages.map(([, title, , key]) => html`<dt><kbd>${key}</kbd></dt><dd>${title}</dd>`)}

@@ -3,7 +3,8 @@
 import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import * as api from "./api.js";
-import { clock, count, duration, few, octets, rate } from "./format.js";
+import { Few } from "./fold.js";
+import { clock, count, duration, octets, rate } from "./format.js";
 import { LostPanel } from "./lost.js";
 import { Neighbours } from "./neighbours.js";
 import { Chart, Facts, Panel, RouterChoice, Verdict } from "./parts.js";
@@ -48,7 +49,7 @@ function RouterPanel({ router, network, history, go }) {
       ["Addresses", count(router.addresses)],
       ["Unsettled over 10 s", router.stuck ? count(router.stuck) : null],
       ["Senders without credit", router.blocked ? count(router.blocked) : null],
-      ["Neighbours", few(near.map((h) => (h.from === router.id ? h.to : h.from)).sort(), 8)],
+      ["Neighbours", near.length ? html`<${Few} id="neighbours" items=${near.map((h) => (h.from === router.id ? h.to : h.from)).sort()} most=${8} />` : null],
     ]} />
     <p><button onclick=${() => go({ page: "clients", filter: router.id })}>${count(clients.length)} client${clients.length === 1 ? "" : "s"}</button>
     ${" "}<button onclick=${() => go({ page: "configure", router: router.id })}>Configure</button></p>
@@ -60,7 +61,7 @@ export function Network({ store, at, go }) {
   const router = network.routers.find((r) => r.id === at.router);
   const lost = network.lost?.find((r) => r.id === at.router);
   return html`<section class="split">
-    <${Topology} network=${network} selected=${at.router} select=${(s) => (s.embedded ? go({ page: "queues", filter: s.router }) : s.clients ? go({ page: "clients", filter: s.router }) : go({ page: "network", router: s.router === at.router ? undefined : s.router }))} />
+    <${Topology} id="network" network=${network} selected=${at.router} select=${(s) => (s.embedded ? go({ page: "queues", filter: s.router }) : s.clients ? go({ page: "clients", filter: s.router }) : go({ page: "network", router: s.router === at.router ? undefined : s.router }))} />
     <${Panel} of=${(router ?? lost)?.id}>${lost ? html`<${LostPanel} key=${lost.id} router=${lost} store=${store} />` : router
       ? html`<${RouterPanel} router=${router} network=${network} history=${history} go=${go} />`
       : html`<${Summary} store=${store} go=${go} />`}

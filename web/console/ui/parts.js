@@ -1,9 +1,11 @@
 // What several pages are made of.
 
 import { html } from "htm/preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import { count, rate } from "./format.js";
+import { matcherOf } from "./model.js";
+import { amend, useRoute } from "./route.js";
 
 const ROWS = 50; // drawn at first; more by request
 
@@ -12,13 +14,18 @@ const { compare } = new Intl.Collator("en", { numeric: true });
 
 /**
  * A table that can be sorted and filtered. columns are {name, title, value: row => what it is sorted by,
- * show: row => what is seen, number, prose, help}; the first names the row.
+ * show: row => what is seen, number, prose, help}; the first names the row. The order and the number of rows are in the URL, so a page's
+ * further tables each need an id.
  */
-export function Table({ rows, columns, filter = "", sort, choose, chosen, rowKey, empty }) {
-  const [by, setBy] = useState(sort);
-  const [most, setMost] = useState(ROWS);
-  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
-  const found = words.length ? rows.filter((row) => words.every((w) => columns.some((c) => String(c.value(row) ?? "").toLowerCase().includes(w)))) : rows.slice();
+export function Table({ id, rows, columns, filter = "", sort, choose, chosen, rowKey, empty }) {
+  const at = useRoute();
+  const [sortParameter, rowsParameter] = ["sort", "rows"].map((name) => (id ? `${id}.${name}` : name));
+  const order = at[sortParameter];
+  const by = order ? { name: order.replace(/^-/, ""), down: order.startsWith("-") } : sort;
+  const setBy = ({ name, down }) => amend({ [sortParameter]: (down ? "-" : "") + name });
+  const most = Math.max(ROWS, Number(at[rowsParameter]) || 0);
+  const matches = matcherOf(filter);
+  const found = filter ? rows.filter((row) => matches(columns.map((c) => c.value(row)))) : rows.slice();
   const column = columns.find((c) => c.name === by.name) ?? columns[0];
   const values = new Map(found.map((row) => [row, column.value(row)]));
   found.sort((a, b) => {
@@ -26,17 +33,17 @@ export function Table({ rows, columns, filter = "", sort, choose, chosen, rowKey
     const order = typeof x === "number" || typeof y === "number" ? (x ?? -1) - (y ?? -1) : compare(x ?? "", y ?? "");
     return (by.down ? -order : order) || compare(rowKey(a), rowKey(b));
   });
-  if (!found.length) return html`<p class="quiet empty">${words.length && rows.length ? `Nothing matches “${filter}”.` : empty}</p>`;
+  if (!found.length) return html`<p class="quiet empty">${rows.length ? `Nothing matches “${filter}”.` : empty}</p>`;
   return html`<div class="scroll"><table>
     <thead><tr>${columns.map((c) => html`<th class=${c.number ? "number" : ""} title=${c.help} aria-sort=${c.name === by.name ? (by.down ? "descending" : "ascending") : "none"}>
       <button onclick=${() => setBy({ name: c.name, down: c.name === by.name ? !by.down : !!c.number })}>${c.title}</button></th>`)}</tr></thead>
-    <tbody onkeydown=${walk}>${found.slice(0, most).map((row) => html`<tr key=${rowKey(row)} class=${`${choose ? "choice" : ""} ${chosen === rowKey(row) ? "chosen" : ""}`} onclick=${choose && (() => choose(row))}>
+    <tbody onkeydown=${walk}>${found.slice(0, most).map((row) => html`<tr key=${rowKey(row)} data-key=${rowKey(row)} class=${`${choose ? "choice" : ""} ${chosen === rowKey(row) ? "chosen" : ""}`} onclick=${choose && (() => choose(row))}>
       ${columns.map((c) => [c, c.show ? c.show(row) : c.value(row)]).map(([c, shown], i) => html`<td data-title=${c.title} data-absent=${i > 0 && shown === "–" ? "" : undefined} class=${c.number ? "number" : c.prose ? "prose" : ""}>${i === 0 && choose
         ? html`<button class="plain" onclick=${(e) => (e.stopPropagation(), choose(row))}>${shown}</button>`
         : shown}</td>`)}
     </tr>`)}</tbody>
   </table></div>
-  ${found.length > most && html`<p class="quiet"><button onclick=${() => setMost(most * 4)}>Show more</button> ${count(most)} of ${count(found.length)}</p>`}`;
+  ${found.length > most && html`<p class="quiet"><button onclick=${() => amend({ [rowsParameter]: String(most * 4) })}>Show more</button> ${count(most)} of ${count(found.length)}</p>`}`;
 }
 
 /** The arrow keys go from row to row. */
@@ -106,6 +113,10 @@ export const Facts = ({ of }) => html`<dl>${of.filter(([, value]) => value != nu
 export const Verdict = ({ state, children }) => html`<p class=${`verdict ${state}`}>${children}</p>`;
 
 /** The router that a page is about, to be changed where there are others. */
-export const RouterChoice = ({ network, router, choose }) => network.routers.length > 1
-  ? html`<select aria-label="router" value=${router} onchange=${(e) => choose(e.target.value)}>${network.routers.map((r) => html`<option>${r.id}</option>`)}</select>`
-  : router;
+export function RouterChoice({ network, router, choose }) {
+  const present = network.routers.some((r) => r.id === router);
+  if (present && network.routers.length === 1) return router;
+  return html`<select aria-label="router" value=${router} onchange=${(e) => choose(e.target.value)}>
+    ${!present && html`<option key=${router} value=${router}>${router} (${network.lost?.some((r) => r.id === router) ? "lost" : "unknown"})</option>`}
+    ${network.routers.map((r) => html`<option key=${r.id}>${r.id}</option>`)}</select>`;
+}

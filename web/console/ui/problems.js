@@ -2,6 +2,7 @@
 
 import { html } from "htm/preact";
 import { dispatchProblems } from "./dispatch.js";
+import { Fold } from "./fold.js";
 import { count, duration } from "./format.js";
 import { hashOf, plural, queueRoute, sentence } from "./model.js";
 import { Verdict } from "./parts.js";
@@ -100,9 +101,9 @@ function List({ problems, network }) {
   /** @param {Problem[]} some */
   const entries = (some) => html`<ul>${some.map((p) => html`<${Entry} problem=${p} network=${network} />`)}</ul>`;
   return [...kinds].map(([key, all]) => html`<div key=${key}>${entries(all.slice(0, MOST_OF_A_KIND))}
-    ${all.length > MOST_OF_A_KIND && html`<details><summary>${count(total(all) - MOST_OF_A_KIND)} more of this kind</summary>
+    ${all.length > MOST_OF_A_KIND && html`<${Fold} id=${key} summary=${`${count(total(all) - MOST_OF_A_KIND)} more of this kind`}>
       ${entries(all.slice(MOST_OF_A_KIND))}
-      ${total(all) > all.length && html`<p class="quiet">Not shown: ${count(total(all) - all.length)}.</p>`}</details>`}</div>`);
+      ${total(all) > all.length && html`<p class="quiet">Not shown: ${count(total(all) - all.length)}.</p>`}<//>`}</div>`);
 }
 
 /**
@@ -131,7 +132,7 @@ export function ProblemList({ network, filter = "" }) {
     <h2>${serious.length ? plural(total(serious), "problem") : "Problems"}</h2>
     ${!serious.length && html`<${Verdict} state=${unsure ? "note" : "good"}>${unsure || "No problems found."}<//>`}
     <${List} problems=${serious} network=${network} />
-    ${notes.length > 0 && html`<details class="notes"><summary>${plural(total(notes), "note")}, often harmless</summary><${List} problems=${notes} network=${network} /></details>`}
+    ${notes.length > 0 && html`<${Fold} id="notes" class="notes" summary=${`${plural(total(notes), "note")}, often harmless`}><${List} problems=${notes} network=${network} /><//>`}
     ${dispatch > 0 && html`<p class="quiet">Only some problems can be seen at ${plural(dispatch, "Dispatch router")}. Run qdstat --doctor for more.</p>`}
   </div>`;
 }

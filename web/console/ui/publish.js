@@ -3,6 +3,8 @@
 import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import * as api from "./api.js";
+import { Fold } from "./fold.js";
+import { useKept } from "./kept.js";
 import { Verdict } from "./parts.js";
 import { Action, messageOf } from "./widgets.js";
 
@@ -12,39 +14,47 @@ const TEXT_FIELDS = { subject: "Subject", messageId: "Message ID", correlationId
 const PROPERTY_TYPES = ["string", "int", "long", "double", "boolean"];
 
 /**
- * Converts the form to a request for api/send.
- * @param {string} address
- * @param {FormData} form
+ * @typedef {{name: string, type: string, value: string}} Property
+ * @typedef {{fields: Record<string, string>, durable?: boolean, binary?: boolean, properties: Property[]}} Draft the form, as it was typed
+ * @typedef {{currentTarget: HTMLInputElement}} Input
  */
-function draftOf(address, form) {
-  /** @param {string} name */
-  const number = (name) => (form.get(name) ? Number(form.get(name)) : undefined);
-  const [types, values] = [form.getAll("propertyType"), form.getAll("propertyValue")];
-  return {
-    address,
-    ...Object.fromEntries(Object.keys(TEXT_FIELDS).map((name) => [name, form.get(name)])),
-    body: form.get("body"),
-    binary: form.has("binary"),
-    durable: form.has("durable"),
-    priority: number("priority"),
-    ttl: number("ttl"),
-    properties: form.getAll("propertyName").map((name, i) => ({ name, type: types[i], value: values[i] })),
-  };
+
+/** @type {Draft} */
+const EMPTY = { fields: {}, properties: [] };
+
+/**
+ * Converts a draft to a request for api/send.
+ * @param {string} address
+ * @param {Draft} draft
+ */
+function requestOf(address, { fields: { priority, ttl, ...texts }, ...rest }) {
+  return { address, ...texts, ...rest, priority: priority ? Number(priority) : undefined, ttl: ttl ? Number(ttl) : undefined };
 }
 
-/** @param {{address: string, router: string, destination?: string, durable?: boolean}} props */
-export function Publisher({ address, router, destination, durable }) {
+/** @param {{id: string, address: string, router: string, destination?: string, durable?: boolean}} props the draft is kept under id */
+export function Publisher({ id, address, router, destination, durable }) {
   const [outcome, setOutcome] = useState(/** @type {Outcome | null} */ (null));
   const [busy, setBusy] = useState(false);
-  const [rows, setRows] = useState(/** @type {number[]} */ ([])); // keys of the application properties
+  const [kept, setDraft] = useKept("message for " + id, EMPTY);
+  const draft = { durable, ...kept };
+  /** @param {string} name */
+  const text = (name) => ({ name, value: draft.fields[name] ?? "",
+    oninput: (/** @type {Input} */ e) => setDraft((d) => ({ ...d, fields: { ...d.fields, [name]: e.currentTarget.value } })) });
+  /** @param {"durable" | "binary"} name */
+  const box = (name) => ({ name, type: "checkbox", checked: !!draft[name], onchange: (/** @type {Input} */ e) => setDraft((d) => ({ ...d, [name]: e.currentTarget.checked })) });
+  /** @param {(properties: Property[]) => Property[]} change */
+  const setProperties = (change) => setDraft((d) => ({ ...d, properties: change(d.properties) }));
+  /** @param {number} row @param {keyof Property} part */
+  const property = (row, part) => ({ value: draft.properties[row][part],
+    oninput: (/** @type {Input} */ e) => setProperties((all) => all.map((p, i) => (i === row ? { ...p, [part]: e.currentTarget.value } : p))) });
 
-  /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
+  /** @param {SubmitEvent} event */
   async function submit(event) {
     event.preventDefault();
     setOutcome(null);
     setBusy(true);
     try {
-      const sent = await api.send(draftOf(address, new FormData(event.currentTarget)));
+      const sent = await api.send(requestOf(address, draft));
       const text = `The message was ${sent.outcome} after ${sent.milliseconds} ms${sent.reason ? `: ${sent.reason}` : "."}`;
       setOutcome({ state: sent.outcome === "accepted" ? "good" : "bad", text });
     } catch (error) {
@@ -55,21 +65,22 @@ export function Publisher({ address, router, destination, durable }) {
 
   return html`<form class="publish" onsubmit=${submit}>
     <p class="quiet">The message is sent ${address && `to ${address} `}through router ${router}. ${destination}</p>
-    <label>Body <textarea name="body" rows="3"></textarea></label>
-    <p class="actions"><label><input type="checkbox" name="durable" defaultChecked=${durable} /> Durable</label>
-      <label title="Send the body as a data section of UTF-8 bytes instead of a string value"><input type="checkbox" name="binary" /> Send as bytes</label></p>
-    <details><summary>Header and properties</summary><div class="fields">
-      ${Object.entries(TEXT_FIELDS).map(([name, title]) => html`<label>${title} <input name=${name} /></label>`)}
-      <label>Priority <input name="priority" type="number" min="0" max="255" placeholder="4" /></label>
-      <label>TTL in milliseconds <input name="ttl" type="number" min="1" max="4294967295" placeholder="none" /></label>
-    </div></details>
-    ${rows.map((key) => html`<div class="property" key=${key}>
-      <input name="propertyName" aria-label="property name" placeholder="name" required />
-      <select name="propertyType" aria-label="property type">${PROPERTY_TYPES.map((type) => html`<option>${type}</option>`)}</select>
-      <input name="propertyValue" aria-label="property value" placeholder="value" />
-      <button type="button" aria-label="remove the property" onclick=${() => setRows(rows.filter((k) => k !== key))}>×</button></div>`)}
+    <label>Body <textarea ...${text("body")} rows="3"></textarea></label>
+    <p class="actions"><label><input ...${box("durable")} /> Durable</label>
+      <label title="Send the body as a data section of UTF-8 bytes instead of a string value"><input ...${box("binary")} /> Send as bytes</label></p>
+    <${Fold} id="header" summary="Header and properties"><div class="fields">
+      ${Object.entries(TEXT_FIELDS).map(([name, title]) => html`<label>${title} <input ...${text(name)} /></label>`)}
+      <label>Priority <input ...${text("priority")} type="number" min="0" max="255" placeholder="4" /></label>
+      <label>TTL in milliseconds <input ...${text("ttl")} type="number" min="1" max="4294967295" placeholder="none" /></label>
+    </div><//>
+    ${draft.properties.map((_, row) => html`<div class="property">
+      <input name="propertyName" ...${property(row, "name")} aria-label="property name" placeholder="name" required />
+      <select name="propertyType" ...${property(row, "type")} aria-label="property type">${PROPERTY_TYPES.map((type) => html`<option>${type}</option>`)}</select>
+      <input name="propertyValue" ...${property(row, "value")} aria-label="property value" placeholder="value" />
+      <button type="button" aria-label="remove the property" onclick=${() => setProperties((all) => all.filter((_, i) => i !== row))}>×</button></div>`)}
     <p class="actions"><button class="primary" disabled=${busy || !address}>Publish message</button>
-      <button type="button" onclick=${() => setRows([...rows, (rows.at(-1) ?? 0) + 1])}>Add application property</button></p>
+      <button type="button" onclick=${() => setProperties((all) => [...all, { name: "", type: "string", value: "" }])}>Add application property</button>
+      ${kept !== EMPTY && html`<button type="button" onclick=${() => setDraft(null)}>Clear</button>`}</p>
     ${outcome && html`<${Verdict} state=${outcome.state}><span role="status">${outcome.text}</span><//>`}
   </form>`;
 }
@@ -95,9 +106,10 @@ function Consumer({ address, router }) {
 
 /** Tests any address. Without one, it asks for it. @param {{address?: string, router: string}} props */
 export function TestMessage({ address: given, router }) {
-  const [address, setAddress] = useState(given ?? "");
+  const [typed, setTyped] = useKept("test address", "");
+  const address = given ?? typed.trim();
   return html`<div class="test"><h3>Test message</h3>
-    ${!given && html`<label>Address <input name="address" value=${address} oninput=${(/** @type {{currentTarget: HTMLInputElement}} */ e) => setAddress(e.currentTarget.value)} /></label>`}
-    <${Publisher} address=${address} router=${router} />
+    ${!given && html`<label>Address <input name="address" value=${typed} oninput=${(/** @type {Input} */ e) => setTyped(e.currentTarget.value)} /></label>`}
+    <${Publisher} id=${"address " + (given ?? "")} address=${address} router=${router} />
     <${Consumer} key=${address} address=${address} router=${router} /></div>`;
 }

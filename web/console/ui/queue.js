@@ -1,17 +1,17 @@
 // The page of one queue: charts, clients, messages, settings and actions.
 
 import { html } from "htm/preact";
-import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { Browser } from "./browse.js";
 import { count, duration, octets } from "./format.js";
 import { queueHealth, readyOf } from "./health.js";
 import { HOW_TO_MANAGE } from "./labels.js";
-import { placeOf, plural, queueKey, queueRoute } from "./model.js";
+import { hashOf, placeOf, plural, queueKey, queueRoute } from "./model.js";
 import { Chart, Facts, Table, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
 import { Publisher } from "./publish.js";
 import { manageQueue, QueueActions } from "./queue-actions.js";
+import { listRoute } from "./route.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
 import { MAX_LINKS } from "./traffic.js";
@@ -63,15 +63,15 @@ export function QueuePage({ queue, store, at, go }) {
   store.watched = key;
   /** @type {{answer?: Settings, error?: string}} */
   const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
-  const [selector, setSelector] = useState("");
   const health = queueHealth(queue);
   const cluster = network.clusters?.find((c) => c.key === queue.cluster);
   const address = queue.topic ?? queue.name;
   const tap = useTap(address); // held here, so that the tap continues in the other views
   const disagreement = network.addresses.find((a) => a.name === address)?.disagreement;
   const view = at.view && Object.hasOwn(VIEWS, at.view) ? at.view : "clients";
+  const selector = view === "messages" ? (at.selector ?? "") : ""; // the queue's actions apply to the messages that are shown
   return html`<section class="queue">
-    <div class="title"><h2><a class="quiet" href="#queues">Queues</a> / ${queue.name}</h2>
+    <div class="title"><h2><a class="quiet" href=${hashOf(listRoute("queues"))}>Queues</a> / ${queue.name}</h2>
       <span class="quiet">${placeOf(queue)}${cluster && html`, in cluster <a href="#clusters">${cluster.name}</a>`}</span></div>
     ${disagreement && html`<${Disagreement} problem=${disagreement} />`}
     ${health.state !== "good" && html`<${Verdict} state=${health.state}>${health.text}<//>`}
@@ -82,9 +82,9 @@ export function QueuePage({ queue, store, at, go }) {
           <div class="card"><h3>Message rates</h3><${Chart} history=${history.get("queue " + key)} labels=${["enqueued", "dequeued"]} /></div>
         </div>
         ${!queue.lost && html`<nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
-          html`<button aria-pressed=${name === view} onclick=${() => go({ ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
-        ${view === "clients" && html`<${Clients} queue=${queue} network=${network} go=${go} />`}
-        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} searched=${setSelector} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
+          html`<button aria-pressed=${name === view} onclick=${() => go({ ...at, ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
+        ${view === "clients" && html`<${Clients} queue=${queue} network=${network} filter=${at.filter} go=${go} />`}
+        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} at=${at} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
         ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
       </div>
@@ -177,8 +177,8 @@ function Gauge({ label, value, limit, pause, format }) {
       title=${pause ? `Senders are paused above ${format(pause)}` : undefined}></meter>`}</div>`;
 }
 
-/** @param {{queue: Queue, network: Network, go: Go}} props */
-function Clients({ queue, network, go }) {
+/** @param {{queue: Queue, network: Network, filter?: string, go: Go}} props */
+function Clients({ queue, network, filter, go }) {
   /** @type {{answer?: Link[], error?: string}} */
   const { answer, error } = usePolled(() => api.links({ address: queue.topic ?? queue.name }), network.time);
   if (!answer) return error && html`<${Verdict} state="bad">${error}<//>`;
@@ -196,7 +196,7 @@ function Clients({ queue, network, go }) {
   ];
   /** @param {string} direction @param {string} noun @param {number} attached */
   const table = (direction, noun, attached) => html`<h3>${plural(attached, noun)}</h3>
-    <${Table} rows=${links.filter((l) => l.direction === direction)} columns=${columns} sort=${{ name: "Client" }} empty=""
+    <${Table} id=${noun + "s"} rows=${links.filter((l) => l.direction === direction)} filter=${filter} columns=${columns} sort=${{ name: "Client" }} empty=""
       rowKey=${(/** @type {Link} */ l) => `${l.router} ${l.id}`} choose=${(/** @type {Link} */ l) => go({ page: "clients", client: `${l.router} ${l.connection}` })} />`;
   return html`<div class="clients">${table("out", "consumer", queue.consumers)}${table("in", "producer", queue.producers)}
     ${shared && links.length > 0 && html`<p class="quiet">The tables list all clients of the address ${queue.topic ?? queue.name}, which other queues share.</p>`}
@@ -212,5 +212,5 @@ function PublishToQueue({ queue, settings, network }) {
   if (queue.topic) destination = "Every matching subscription of the topic gets a copy.";
   else if (!settings.waypoint) destination = "This queue has no waypoint, so the message reaches it only if an autolink or a link route leads there.";
   else if (shards.length > 1) destination = `The queue is sharded, so the message is stored by one of these: ${shards.map(placeOf).join("; ")}.`;
-  return html`<${Publisher} address=${queue.topic ?? queue.name} router=${network.self} destination=${destination} durable=${settings.durable} />`;
+  return html`<${Publisher} id=${"queue " + queueKey(queue)} address=${queue.topic ?? queue.name} router=${network.self} destination=${destination} durable=${settings.durable} />`;
 }

@@ -6,6 +6,7 @@ import { clusterHealth, queueHealth, readyOf, storageOf } from "./health.js";
 import { plural, queueKey, queueRoute, queuesAt } from "./model.js";
 import { Table, Verdict } from "./parts.js";
 import { QueuePage } from "./queue.js";
+import { amend } from "./route.js";
 import { sum } from "./store.js";
 import { numberColumn, rateColumn, Status, textColumn } from "./widgets.js";
 
@@ -38,7 +39,7 @@ export function Queues({ store, at, go }) {
   const leaderless = (network.clusters ?? []).filter((c) => !c.leader);
   return html`<section class="queues">
     <div class="title"><h2>Queues</h2>
-      <label><input type="checkbox" name="problems" checked=${!!at.problems} onchange=${() => go({ ...at, problems: at.problems ? undefined : "yes" })} /> Only with problems (${count(unwell.length)})</label>
+      <label><input type="checkbox" name="problems" checked=${!!at.problems} onchange=${() => amend({ problems: at.problems ? "" : "yes" })} /> Only with problems (${count(unwell.length)})</label>
       ${session.mayChange && html`<button onclick=${() => go({ page: "configure", type: "queue", entity: "" })}>New queue</button>`}</div>
     ${leaderless.map((c) => html`<${Verdict} state="bad">${clusterHealth(c).text} <a href="#clusters">Show the cluster</a><//>`)}
     ${chosen.length > 1 && html`<${Verdict} state="busy">Several brokers have a queue named ${at.queue}. Choose one.<//>`}

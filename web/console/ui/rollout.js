@@ -1,7 +1,7 @@
 // Which serial of the shared configuration file the routers have.
 
 import { html } from "htm/preact";
-import { count } from "./format.js";
+import { Few } from "./fold.js";
 import { hashOf, plural } from "./model.js";
 
 /** @typedef {{id: string, version?: string, error?: string, sharedSerial?: number, sharedError?: string}} Router */
@@ -14,11 +14,11 @@ const MOST_NAMED = 5;
  */
 export const sharedFileOf = ({ sharedSerial }) => (sharedSerial == null ? null : sharedSerial ? `serial ${sharedSerial}` : "none yet");
 
-/** @param {{title: string, routers: Router[]}} props */
-function Group({ title, routers }) {
-  const links = routers.slice(0, MOST_NAMED).map((r, i) => html`${i > 0 && ", "}<a href=${hashOf({ page: "network", router: r.id })}>${r.id}</a>`);
-  return routers.length > 0 && html`<li><span>${title}</span> <span>${plural(routers.length, "router")}</span>
-    <p class="quiet">${links}${routers.length > MOST_NAMED && ` and ${count(routers.length - MOST_NAMED)} more`}</p></li>`;
+/** @param {{title: string, routers: Router[], state?: import("./model.js").Health}} props */
+function Group({ title, routers, state }) {
+  const links = routers.map((r) => html`<a href=${hashOf({ page: "network", router: r.id })}>${r.id}</a>`);
+  return routers.length > 0 && html`<li><span class=${state && `status ${state}`}>${title}</span> <span>${plural(routers.length, "router")}</span>
+    <p class="quiet"><${Few} id=${title} items=${links} most=${MOST_NAMED} /></p></li>`;
 }
 
 /**
@@ -31,7 +31,7 @@ export function Rollout({ routers, lost = [] }) {
   return serials.length > 0 && html`<h3>Shared file</h3>
     <ul class="rollout">
       ${serials.map((n) => html`<${Group} key=${n} title=${n ? `Serial ${n}` : "None yet"} routers=${answering.filter((r) => r.sharedSerial === n)} />`)}
-      <${Group} title="With an error" routers=${answering.filter((r) => r.sharedError)} />
+      <${Group} title="With an error" state="bad" routers=${answering.filter((r) => r.sharedError)} />
       <${Group} title="Not configured" routers=${answering.filter((r) => r.version && r.sharedSerial == null)} />
       <${Group} title="Not reached" routers=${[...routers.filter((r) => r.error), ...lost]} />
     </ul>`;

@@ -1,9 +1,11 @@
 // The network as it was seen last, and how its rates went before. One loop asks for all of the page.
 
-import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import * as api from "./api.js";
 import { readyOf } from "./health.js";
+import { keepFor } from "./kept.js";
 import { queueKey } from "./model.js";
+import { announce, useRedrawOn } from "./redraw.js";
 
 const KEPT = 300; // looks, some five minutes
 const CHARTED_QUEUES = 1000; // further queues have a history only while their page is open
@@ -16,19 +18,11 @@ export const store = {
   history: new Map(), // "router A" or "address q" to {time: [], in: [], out: []}
 };
 
-const listeners = new Set();
-
-function changed() {
-  for (const tell of listeners) tell({});
-}
+const changed = () => announce("store");
 
 /** Draws a component again whenever the store changes. */
 export function useStore() {
-  const [, redraw] = useState({});
-  useLayoutEffect(() => { // useEffect would subscribe a frame later, and miss a change in between
-    listeners.add(redraw);
-    return () => listeners.delete(redraw);
-  }, []);
+  useRedrawOn("store");
   return store;
 }
 
@@ -96,6 +90,7 @@ export async function whoAmI() {
     store.network = null;
     store.history.clear();
   }
+  if (store.session?.open) keepFor(JSON.stringify([store.session.router, store.session.user]));
   changed();
   if (store.session?.open) look();
 }

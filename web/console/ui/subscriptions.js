@@ -5,6 +5,7 @@ import { DeleteAction } from "./delete.js";
 import { count, duration } from "./format.js";
 import { queueRoute } from "./model.js";
 import { Facts, Panel, Table, Verdict } from "./parts.js";
+import { currentRoute } from "./route.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
 import { numberColumn, Status, textColumn } from "./widgets.js";
@@ -63,7 +64,7 @@ export function Subscriptions({ store, at, go }) {
 
 /** @param {{subscription: Subscription, network: Network, mayChange: boolean, go: Go}} props */
 function Details({ subscription: s, network, mayChange, go }) {
-  const close = () => go({ page: "subscriptions" });
+  const close = () => go({ ...currentRoute(), router: undefined, subscription: undefined });
   return html`<h2>${nameOf(s)}</h2>
     ${s.lost && html`<${Verdict} state="bad">Router ${s.router} is unreachable. These are the last known figures.<//>`}
     <${Facts} of=${[

@@ -1,6 +1,7 @@
 // Runs a tap, whose updates arrive in the response to one request (tap.go).
 
 import { useEffect, useRef, useState } from "preact/hooks";
+import { amend, useRoute } from "./route.js";
 import { messageOf } from "./widgets.js";
 
 /** How many of the latest lines the page keeps. */
@@ -21,6 +22,7 @@ const MAX_GAPS = 5;
  * @typedef {object} Progress
  * @property {string} [address] the address that is or was tapped
  * @property {boolean} running
+ * @property {Options} [started] the options with which the tap was started
  * @property {Start} [routers]
  * @property {Line[]} lines the newest first
  * @property {number} received the number of lines so far, including those that are no longer kept
@@ -73,13 +75,20 @@ function advance(progress, object) {
   };
 }
 
+/** @param {import("./model.js").Route} at @returns {Options} */
+const optionsOf = (at) => ({ replies: !!at.replies, bodies: !!at.bodies, outcomes: at.outcomes?.split(",") ?? [] });
+
+/** @param {Options} options */
+const setOptions = ({ replies, bodies, outcomes }) => amend({ replies: replies ? "yes" : "", bodies: bodies ? "yes" : "", outcomes: outcomes.join(",") });
+
 /**
- * Holds the tap of a page. The tap ends when the page is left, or shows another address.
+ * Holds the tap of a page. Its options are in the URL, but a link never starts a tap.
+ * The tap ends when the page is left, or shows another address.
  * @param {string | undefined} address
  * @returns {Tap}
  */
 export function useTap(address) {
-  const [options, setOptions] = useState(/** @type {Options} */ ({ replies: false, bodies: false, outcomes: [] }));
+  const options = optionsOf(useRoute());
   const [progress, setProgress] = useState(UNUSED);
   const request = useRef(/** @type {AbortController | null} */ (null));
   function stop() {
@@ -92,7 +101,7 @@ export function useTap(address) {
     const { signal } = (request.current = new AbortController());
     /** @param {string} error */
     const fail = (error) => signal.aborted || setProgress((last) => ({ ...last, running: false, error }));
-    setProgress({ ...UNUSED, address, running: true });
+    setProgress({ ...UNUSED, address, running: true, started: options });
     follow({ address, ...options }, signal, (object) => setProgress((last) => advance(last, object)))
       .then(() => fail("The router has ended the tap."), (error) => fail(messageOf(error)));
   }
@@ -103,5 +112,6 @@ export function useTap(address) {
       stop();
     };
   }, [address]);
-  return { ...(progress.address === address ? progress : UNUSED), options, setOptions, start, stop };
+  const own = progress.address === address ? progress : UNUSED;
+  return { ...own, options: (own.running && own.started) || options, setOptions, start, stop };
 }

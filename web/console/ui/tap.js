@@ -4,8 +4,9 @@ import { html } from "htm/preact";
 import { useMemo } from "preact/hooks";
 import { count } from "./format.js";
 import { HOW_TO_MANAGE } from "./labels.js";
-import { plural, sentence } from "./model.js";
+import { matcherOf, plural, sentence } from "./model.js";
 import { Verdict } from "./parts.js";
+import { useRoute } from "./route.js";
 import { MAX_LINES } from "./tap-stream.js";
 import { Status } from "./widgets.js";
 
@@ -19,7 +20,11 @@ const MAX_ROUTERS_NAMED = 10; // for each reason
 /** @param {{tap: Tap, address: string, store: Store}} props */
 export function TapCard({ tap, address, store: { session, network } }) {
   const { running, routers, lines, received } = tap;
-  const entries = useMemo(() => lines.map((line, i) => html`<${Entry} key=${received - i} line=${line} address=${address} />`), [lines]);
+  const { filter } = useRoute();
+  const entries = useMemo(() => {
+    const matches = matcherOf(filter);
+    return lines.flatMap((line, i) => (!filter || matches(valuesOf(line)) ? html`<${Entry} key=${received - i} line=${line} address=${address} />` : []));
+  }, [lines, filter]);
   if (!session.mayChange) return html`<div class="card tap"><h3>Tap</h3><p class="quiet">A user with read-only management access cannot tap an address. ${HOW_TO_MANAGE}</p></div>`;
   return html`<div class="card tap">
     <div class="title"><h3>Tap</h3><p class="quiet">Shows each delivery of ${address} when it is settled. A tap takes no message.</p>
@@ -29,9 +34,13 @@ export function TapCard({ tap, address, store: { session, network } }) {
     ${routers && html`<${Untapped} routers=${routers.untapped} />`}
     ${tap.gaps.map((text) => html`<${Verdict} state="busy">${text}<//>`)}
     ${(running || routers) && html`<p class="quiet progress">${summaryOf(tap, session.scope === "network" ? "" : network.self)}</p>`}
-    ${lines.length > 0 && html`<ol tabindex="0" aria-label="Deliveries, the newest first">${entries}</ol>`}
+    ${entries.length < lines.length && html`<p class="quiet">The filter hides ${plural(lines.length - entries.length, "line")}.</p>`}
+    ${entries.length > 0 && html`<ol tabindex="0" aria-label="Deliveries, the newest first">${entries}</ol>`}
   </div>`;
 }
+
+/** The values in a line, at any depth. @param {unknown} value @returns {unknown[]} */
+const valuesOf = (value) => (value && typeof value === "object" ? Object.values(value).flatMap(valuesOf) : [value]);
 
 /**
  * @param {Tap} tap

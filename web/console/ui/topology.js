@@ -4,6 +4,7 @@ import { forceCollide, forceLink, forceManyBody, forceSimulation, forceX, forceY
 import { html } from "htm/preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { count, rate } from "./format.js";
+import { useKept } from "./kept.js";
 import { placeLabels } from "./labels.js";
 
 const WIDTH = 1000;
@@ -109,6 +110,12 @@ function bounds(nodes, labels) {
   return [left, top - margin, right - left, bottom - top + 2 * margin];
 }
 
+/** Moves a view so that its centre is within the network's bounds. */
+function keepInSight([x, y, w, h], [left, top, width, height]) {
+  const within = (start, size, low, span) => Math.min(Math.max(start + size / 2, low), low + span) - size / 2;
+  return [within(x, w, left, width), within(y, h, top, height), w, h];
+}
+
 /** How busy a line between routers is: what waits for its capacity. */
 const health = (hop) => (hop.waiting >= Math.max(1, hop.capacity) ? "bad" : hop.waiting > hop.capacity / 2 ? "busy" : "good");
 
@@ -154,7 +161,7 @@ function Node({ node, selected, lit, select, few, label, reached }) {
     </g>`;
   }
   const { router } = node;
-  const state = node.lost ? "bad gone" : router.error && !router.forbidden ? "bad" : router.stuck || router.blocked ? "busy" : "good";
+  const state = node.lost ? "bad gone" : (router.error && !router.forbidden) || (router.sharedError && !router.sharedSerial) ? "bad" : router.stuck || router.blocked || router.sharedError ? "busy" : "good";
   return html`<g class=${`node ${node.kind} ${state} ${!few && node.minor ? "minor" : ""} ${selected ? "selected" : ""} ${lit ? "lit" : ""}`} ...${{ [node.lost ? "data-lost" : "data-router"]: node.id }}
     transform=${`translate(${x},${y})`} ...${chosenBy(() => select({ router: node.id }), `router ${nameOf(node)}`, reached)} data-node=${node.id}>
     <circle r=${r} /><circle class="core" r=${r / 3} />
@@ -177,9 +184,9 @@ function next(nodes, id, [dx, dy]) {
   return best?.id;
 }
 
-/** The picture. path is a set of routers and hops to light up; selected the id of one. */
-export function Topology({ network, selected, path, select }) {
-  const [grouped, setGrouped] = useState(true);
+/** The picture. path is a set of routers and hops to light up; selected the id of one. Its zoom is kept under id. */
+export function Topology({ id, network, selected, path, select }) {
+  const [grouped, setGrouped] = useKept("diagram with clients", true);
   const few = network.routers.length <= 40;
   const graph = graphOf(network, grouped && few);
   const shape = [...graph.nodes.map((n) => n.id), ...graph.lines.map((l) => `${l.source}-${l.target}`)].join(" ");
@@ -187,7 +194,7 @@ export function Topology({ network, selected, path, select }) {
   const text = narrow.matches ? 1.6 : 1; // as in the style sheet
   const labels = useMemo(() => annotate(graph, few, text), [shape, text, graph.nodes.map(nameOf).join()]);
   const home = bounds(graph.nodes, labels);
-  const [view, setView] = useState(null); // null follows the network
+  const [view, setView] = useKept("diagram of " + id, null); // null follows the network
   const drag = useRef(null);
   const box = view ?? home;
   const svg = useRef(null);
@@ -221,13 +228,13 @@ export function Topology({ network, selected, path, select }) {
 
   const lit = (id) => path?.has(id);
   return html`<div class="topology">
-    <svg ref=${svg} viewBox=${box.join(" ")} role="group" aria-label="network topology: use the arrow keys to move between nodes" onkeydown=${walk} onfocusin=${(e) => e.target.dataset.node && setReached(e.target.dataset.node)}
+    <svg ref=${svg} class=${view ? "zoomed" : ""} viewBox=${box.join(" ")} role="group" aria-label="network topology: use the arrow keys to move between nodes" onkeydown=${walk} onfocusin=${(e) => e.target.dataset.node && setReached(e.target.dataset.node)}
       onpointerdown=${(e) => (drag.current = { x: e.clientX, y: e.clientY, box })}
       onpointermove=${(e) => {
         const d = drag.current;
-        if (!d || e.buttons !== 1) return;
+        if (!d || e.buttons !== 1 || (e.pointerType === "touch" && !view)) return; // a finger scrolls the page, unless the user has zoomed
         const scale = d.box[2] / svg.current.clientWidth;
-        if (Math.abs(e.clientX - d.x) + Math.abs(e.clientY - d.y) > 4) setView([d.box[0] - (e.clientX - d.x) * scale, d.box[1] - (e.clientY - d.y) * scale, d.box[2], d.box[3]]);
+        if (Math.abs(e.clientX - d.x) + Math.abs(e.clientY - d.y) > 4) setView(keepInSight([d.box[0] - (e.clientX - d.x) * scale, d.box[1] - (e.clientY - d.y) * scale, d.box[2], d.box[3]], home));
       }}>
       <g class=${`${path ? "dimmed" : ""} ${!few && box[2] > WIDTH ? "far" : ""}`}>
         ${graph.lines.map((l) => html`<${Line} key=${`${l.source} ${l.target}`} line=${l} few=${few} label=${labels.get(`${l.source} ${l.target}`)} lit=${lit(`${l.source} ${l.target}`)} />`)}

@@ -6,6 +6,7 @@ import { count, duration, rate } from "./format.js";
 import { Chart, Facts, Panel, Table, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
 import { TestMessage } from "./publish.js";
+import { listRoute } from "./route.js";
 import { useAnswer, useStore } from "./store.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
@@ -67,9 +68,9 @@ function Address({ address, tap, store, go }) {
   const { network, history } = store;
   const state = !address.why || address.why.code === "none" ? "good" : "busy";
   return html`<section class="split address">
-    <${Topology} network=${network} path=${pathOf(address, network)} select=${(s) => go({ page: "network", router: s.router })} />
+    <${Topology} id=${"address " + address.name} network=${network} path=${pathOf(address, network)} select=${(s) => go({ page: "network", router: s.router })} />
     <${Panel} of=${address.name}>
-      <p><button class="plain back" onclick=${() => go({ page: "addresses" })}>‹ Addresses</button></p>
+      <p><button class="plain back" onclick=${() => go(listRoute("addresses"))}>‹ Addresses</button></p>
       <h2>${address.name}</h2>
       ${address.disagreement && html`<${Disagreement} problem=${address.disagreement} />`}
       ${(address.why || !address.disagreement) && html`<${Verdict} state=${state}>${address.why?.text ?? (address.rateOut > 0 ? "Messages are being delivered." : "No messages are waiting.")}<//>`}
@@ -84,7 +85,7 @@ function Address({ address, tap, store, go }) {
         ["Unsettled", count(address.unsettled)],
       ]} />
       <h3>Messages by router</h3>
-      <${Table} rows=${address.at.filter((r) => r.senders || r.receivers)} rowKey=${(r) => r.router} sort=${{ name: "router" }} empty="" columns=${[
+      <${Table} id="routers" rows=${address.at.filter((r) => r.senders || r.receivers)} rowKey=${(r) => r.router} sort=${{ name: "router" }} empty="" columns=${[
         { name: "router", title: "Router", value: (r) => r.router },
         amount("in", "Sent", (r) => r.in, "messages from the senders at this router"),
         amount("out", "Delivered", (r) => r.out, "messages to the receivers at this router"),
@@ -128,7 +129,7 @@ function LinkTable({ client, filter, go }) {
     { name: "client", title: "Client", value: (l) => l.client, show: (l) => html`<button class="plain" onclick=${() => go({ page: "clients", client: `${l.router} ${l.connection}` })}>${l.client}</button>` },
     { name: "router", title: "Router", value: (l) => l.router },
   ];
-  return html`<${Table} rows=${links} filter=${filter} rowKey=${(l) => `${l.router} ${l.id}`} sort=${{ name: "why", down: true }} empty="There are no links." columns=${[
+  return html`<${Table} id=${client && "links"} rows=${links} filter=${filter} rowKey=${(l) => `${l.router} ${l.id}`} sort=${{ name: "why", down: true }} empty="There are no links." columns=${[
     { name: "address", title: "Address", value: (l) => l.address, show: (l) => html`<button class="plain" onclick=${() => go({ page: "addresses", address: l.address })}>${l.address || "any"}</button>` },
     ...whose,
     { name: "direction", title: "Direction", value: (l) => (l.direction === "in" ? "sends" : "receives") },
