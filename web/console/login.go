@@ -34,6 +34,9 @@ func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "tokens": c.o.Tokens, "anonymous": c.o.Anonymous && c.o.IsOwnHost(r)}
 	if one != nil {
 		said["user"], said["mayChange"], said["scope"] = one.user, one.may.Change, one.may.Scope.String()
+		if one.may.Space != "" {
+			said["space"] = one.may.Space
+		}
 	} else if why := endReason(r); why != "" {
 		said["ended"] = why
 	}

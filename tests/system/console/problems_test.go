@@ -22,6 +22,7 @@ func (c *console) checkTabs() {
 		c.waitFor(fmt.Sprint("tabs that fit ", width, " pixels"), fmt.Sprintf(`innerWidth == %d && document.documentElement.scrollWidth <= innerWidth &&
 			[...document.querySelectorAll("nav")].every(e => e.offsetHeight < 50 && e.scrollWidth <= e.clientWidth) &&
 			(innerWidth < 1366 || document.querySelector("header").offsetHeight < 70)`, width))
+		c.saveScreenshot(width)
 	}
 }
 

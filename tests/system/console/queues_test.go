@@ -11,6 +11,7 @@ import (
 
 	"github.com/Azure/go-amqp"
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
@@ -41,7 +42,7 @@ func (c *console) checkFits() {
 			c.t.Fatal(err)
 		}
 		c.waitFor(fmt.Sprint("a page that fits ", width, " pixels"),
-			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(".scroll, thead tr")].every(e => e.scrollWidth <= e.clientWidth)`, width))
+			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(":is(.scroll, thead tr):not(.configure *)")].every(e => e.scrollWidth <= e.clientWidth)`, width))
 		c.saveScreenshot(width)
 	}
 }
@@ -203,6 +204,11 @@ queue {
 	c.fill("to", "acme/archive")
 	c.confirm("Move messages")
 	c.waitText("Moved 1 message")
+	c.open("queues")
+	c.push("New queue")
+	c.waitIn("aside", "must start with acme/")
+	c.typeInto("name", "returns", kb.Enter)
+	c.waitRow("acme/returns", "idle")
 	c.open("clusters")
 	c.waitText("only the router's operator can see them")
 	view, err := chromedp.Run(c.ctx, chromedp.Evaluate[string](`fetch("api/network").then(r => r.text())`, chromedp.EvalAwaitPromise))

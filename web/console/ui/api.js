@@ -40,6 +40,9 @@ export const links = (filter) => call("GET", "links?" + new URLSearchParams(filt
 /** The entity types that can be made or changed, with what they have. */
 export const schema = () => call("GET", "schema");
 
+/** The most entities that a QUERY returns (maxRows in manage.go). */
+export const MAX_ROWS = 2000;
+
 /** One management operation at one router: {router, operation, type, name, identity, attributes}. */
 export const manage = (request) => call("POST", "manage", request);
 

@@ -17,11 +17,11 @@ const MAX_NAMES = 5;
 /**
  * Returns the queues and topics of the target's broker, with their settings. Subscriptions have those of their topics.
  * @param {Target} target
- * @returns {Promise<{name: string, deadLetterAddress?: string, expiryAddress?: string}[]>}
+ * @returns {Promise<{entities: {name: string, deadLetterAddress?: string, expiryAddress?: string}[], isCutShort: boolean}>}
  */
 async function neighboursOf({ router, broker }) {
   const lists = await Promise.all(["queue", "topic"].map((type) => api.manage({ router, type, operation: "QUERY" })));
-  return lists.flat().filter((e) => e.broker === broker && !e.topic);
+  return { entities: lists.flat().filter((e) => e.broker === broker && !e.topic), isCutShort: lists.some((list) => list.length === api.MAX_ROWS) };
 }
 
 /** @param {{target: Target, network: Network}} props */
@@ -35,13 +35,14 @@ function Dependents({ target, network }) {
   /** @type {[string, {name: string}[]][]} */
   const users = [
     ["Its subscriptions are deleted too", subscriptions],
-    ["It takes the dead letters of", (neighbours ?? []).filter((e) => names.has(e.deadLetterAddress ?? ""))],
-    ["It takes the expired messages of", (neighbours ?? []).filter((e) => names.has(e.expiryAddress ?? ""))],
+    ["It takes the dead letters of", (neighbours?.entities ?? []).filter((e) => names.has(e.deadLetterAddress ?? ""))],
+    ["It takes the expired messages of", (neighbours?.entities ?? []).filter((e) => names.has(e.expiryAddress ?? ""))],
     ["It takes the forwarded messages of", network.queues.filter((q) => names.has(q.forwardTo ?? ""))],
   ];
   return html`
     ${consumers > 0 && html`<p>It has ${plural(consumers, "consumer")}, which will be detached.</p>`}
     ${users.map(([text, entities]) => entities.length > 0 && html`<p>${text}: <b><${Few} id=${text} items=${entities.map((e) => e.name)} most=${MAX_NAMES} /></b>.</p>`)}
+    ${neighbours?.isCutShort && html`<p>It may take the dead letters of other queues: only the first ${api.MAX_ROWS} were checked.</p>`}
     ${error && html`<p>Cannot tell whether it takes dead letters: ${error}</p>`}`;
 }
 

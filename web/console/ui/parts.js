@@ -6,6 +6,7 @@ import uPlot from "uplot";
 import { count, rate } from "./format.js";
 import { matcherOf } from "./model.js";
 import { amend, useRoute } from "./route.js";
+import { withVisibleEnds } from "./text.js";
 
 const ROWS = 50; // drawn at first; more by request
 
@@ -38,12 +39,17 @@ export function Table({ id, rows, columns, filter = "", sort, choose, chosen, ro
     <thead><tr>${columns.map((c) => html`<th class=${c.number ? "number" : ""} title=${c.help} aria-sort=${c.name === by.name ? (by.down ? "descending" : "ascending") : "none"}>
       <button onclick=${() => setBy({ name: c.name, down: c.name === by.name ? !by.down : !!c.number })}>${c.title}</button></th>`)}</tr></thead>
     <tbody onkeydown=${walk}>${found.slice(0, most).map((row) => html`<tr key=${rowKey(row)} data-key=${rowKey(row)} class=${`${choose ? "choice" : ""} ${chosen === rowKey(row) ? "chosen" : ""}`} onclick=${choose && (() => choose(row))}>
-      ${columns.map((c) => [c, c.show ? c.show(row) : c.value(row)]).map(([c, shown], i) => html`<td data-title=${c.title} data-absent=${i > 0 && shown === "–" ? "" : undefined} class=${c.number ? "number" : c.prose ? "prose" : ""}>${i === 0 && choose
+      ${columns.map((c) => [c, cellOf(c, row)]).map(([c, shown], i) => html`<td data-title=${c.title} data-absent=${i > 0 && shown === "–" ? "" : undefined} class=${c.number ? "number" : c.prose ? "prose" : ""}>${i === 0 && choose
         ? html`<button class="plain" onclick=${(e) => (e.stopPropagation(), choose(row))}>${shown}</button>`
         : shown}</td>`)}
     </tr>`)}</tbody>
   </table></div>
   ${found.length > most && html`<p class="quiet"><button onclick=${() => amend({ [rowsParameter]: String(most * 4) })}>Show more</button> ${count(most)} of ${count(found.length)}</p>`}`;
+}
+
+function cellOf(column, row) {
+  const shown = column.show ? column.show(row) : column.value(row);
+  return typeof shown === "string" && !column.prose ? withVisibleEnds(shown) : shown;
 }
 
 /** The arrow keys go from row to row. */

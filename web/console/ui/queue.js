@@ -14,6 +14,7 @@ import { manageQueue, QueueActions } from "./queue-actions.js";
 import { listRoute } from "./route.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
+import { withVisibleEnds } from "./text.js";
 import { MAX_LINKS } from "./traffic.js";
 import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
 
@@ -71,7 +72,7 @@ export function QueuePage({ queue, store, at, go }) {
   const view = at.view && Object.hasOwn(VIEWS, at.view) ? at.view : "clients";
   const selector = view === "messages" ? (at.selector ?? "") : ""; // the queue's actions apply to the messages that are shown
   return html`<section class="queue">
-    <div class="title"><h2><a class="quiet" href=${hashOf(listRoute("queues"))}>Queues</a> / ${queue.name}</h2>
+    <div class="title"><h2><a class="quiet" href=${hashOf(listRoute("queues"))}>Queues</a> / ${withVisibleEnds(queue.name)}</h2>
       <span class="quiet">${placeOf(queue)}${cluster && html`, in cluster <a href="#clusters">${cluster.name}</a>`}</span></div>
     ${disagreement && html`<${Disagreement} problem=${disagreement} />`}
     ${health.state !== "good" && html`<${Verdict} state=${health.state}>${health.text}<//>`}

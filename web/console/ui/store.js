@@ -1,6 +1,6 @@
 // The network as it was seen last, and how its rates went before. One loop asks for all of the page.
 
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import * as api from "./api.js";
 import { readyOf } from "./health.js";
 import { keepFor } from "./kept.js";
@@ -95,9 +95,14 @@ export async function whoAmI() {
   if (store.session?.open) look();
 }
 
-/** What ask answers, or its refusal; asked again when one of some values changes. */
+/** What ask answers, or its refusal. It is asked again when one of some values changes, and the answer for other values is never returned. */
 export function useAnswer(ask, values) {
-  const [said, setSaid] = useState([]);
-  useEffect(() => void ask().then((answer) => setSaid([answer]), (refusal) => setSaid([null, refusal.message])), values);
-  return said;
+  const question = useMemo(() => ({}), values);
+  const [latest, setLatest] = useState(null);
+  useEffect(() => {
+    let current = true;
+    ask().then((answer) => [answer], (refusal) => [null, refusal.message]).then((said) => current && setLatest({ question, said }));
+    return () => (current = false);
+  }, [question]);
+  return latest?.question === question ? latest.said : [];
 }

@@ -7,11 +7,12 @@ import { Chart, Facts, Panel, Table, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
 import { TestMessage } from "./publish.js";
 import { listRoute } from "./route.js";
-import { useAnswer, useStore } from "./store.js";
+import { useStore } from "./store.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
+import { withVisibleEnds } from "./text.js";
 import { Topology } from "./topology.js";
-import { Action } from "./widgets.js";
+import { Action, usePolled } from "./widgets.js";
 
 const distributionOf = (address) => (address.distribution !== "topic" && address.at.some((at) => at.queue) ? "queue" : address.distribution);
 
@@ -71,7 +72,7 @@ function Address({ address, tap, store, go }) {
     <${Topology} id=${"address " + address.name} network=${network} path=${pathOf(address, network)} select=${(s) => go({ page: "network", router: s.router })} />
     <${Panel} of=${address.name}>
       <p><button class="plain back" onclick=${() => go(listRoute("addresses"))}>‹ Addresses</button></p>
-      <h2>${address.name}</h2>
+      <h2>${withVisibleEnds(address.name)}</h2>
       ${address.disagreement && html`<${Disagreement} problem=${address.disagreement} />`}
       ${(address.why || !address.disagreement) && html`<${Verdict} state=${state}>${address.why?.text ?? (address.rateOut > 0 ? "Messages are being delivered." : "No messages are waiting.")}<//>`}
       ${address.why?.client && html`<p><button onclick=${() => go({ page: "clients", client: address.why.client })}>Show client</button></p>`}
@@ -123,7 +124,7 @@ export function Clients({ store, at, go }) {
 
 /** The links of one client, or of all. */
 function LinkTable({ client, filter, go }) {
-  const [links, error] = useAnswer(() => api.links(client ? { router: client.router, connection: client.id } : {}), [useStore().network.time]);
+  const { answer: links, error } = usePolled(() => api.links(client ? { router: client.router, connection: client.id } : {}), useStore().network.time);
   if (!links) return error && html`<${Verdict} state="bad">${error}<//>`;
   const whose = client ? [] : [
     { name: "client", title: "Client", value: (l) => l.client, show: (l) => html`<button class="plain" onclick=${() => go({ page: "clients", client: `${l.router} ${l.connection}` })}>${l.client}</button>` },

@@ -1,0 +1,57 @@
+// The form field of one attribute. A field holds exactly the text that the user has typed; that text becomes a value only when it is sent.
+
+import { html } from "htm/preact";
+
+/**
+ * @typedef {{name: string, type: string, enum?: string[], default?: unknown, required?: boolean, create?: boolean, update?: boolean,
+ *   secret?: boolean, description: string}} Attribute formItem in schema.go
+ */
+
+/** @param {unknown} value */
+export function textOf(value) {
+  if (value == null) return "";
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  return typeof value === "object" ? JSON.stringify(value) : String(value);
+}
+
+/** The default of durable depends on the broker, so it has three choices. @param {Attribute} attribute */
+const choicesOf = (attribute) => (attribute.name === "durable" ? ["yes", "no"] : attribute.enum);
+
+/** The text of an untouched field. A text field shows its default only as a placeholder. @param {Attribute} attribute @param {unknown} value */
+export function initialTextOf(attribute, value) {
+  if (choicesOf(attribute)) return textOf(value ?? attribute.default);
+  return textOf(attribute.type === "boolean" ? (value ?? attribute.default ?? false) : value);
+}
+
+/**
+ * Returns the value to send for a field's text. That of an empty field is null, which unsets the attribute. The router parses numbers.
+ * @param {Attribute} attribute
+ * @param {string} typed
+ */
+export function valueOf({ type, secret }, typed) {
+  const text = secret ? typed : typed.trim();
+  if (text === "") return null;
+  if (type === "boolean") return text === "yes";
+  const isGrouped = type === "integer" && /^[1-9]\d{0,2}(,\d{3})+$/.test(text); // as the console writes numbers
+  return isGrouped ? text.replaceAll(",", "") : text;
+}
+
+/** @param {{attribute: Attribute, text: string, change: (text: string) => void, refusal: string}} props */
+export function Field({ attribute, text, change, refusal }) {
+  const { name, type } = attribute;
+  const id = "field-" + name;
+  const choices = choicesOf(attribute);
+  const marks = { id, name, "aria-invalid": !!refusal, "aria-describedby": id + "-help" };
+  const editable = { ...marks, required: attribute.required, value: text, oninput: (/** @type {{currentTarget: HTMLInputElement}} */ e) => change(e.currentTarget.value) };
+  let input;
+  if (choices) {
+    input = html`<select ...${editable}>${attribute.default == null && html`<option value="">${attribute.required ? "" : "default"}</option>`}${
+      [...new Set([...choices, text])].filter(Boolean).map((tag) => html`<option>${tag}</option>`)}</select>`;
+  } else if (type === "boolean") {
+    input = html`<input ...${marks} type="checkbox" checked=${text === "yes"} onchange=${(/** @type {{currentTarget: HTMLInputElement}} */ e) => change(textOf(e.currentTarget.checked))} />`;
+  } else {
+    input = html`<input ...${editable} inputmode=${type === "integer" ? "numeric" : "text"} type=${attribute.secret ? "password" : "text"} placeholder=${textOf(attribute.default)} />`;
+  }
+  return html`<div class=${`field ${refusal ? "refused" : ""} ${choices ? "enum" : type}`}><label for=${id}>${name}</label>${input}
+    ${refusal && html`<p class="error" role="alert">${refusal}</p>`}<p class="help" id=${id + "-help"}>${attribute.description}</p></div>`;
+}
