@@ -76,9 +76,9 @@ func New(o Options) *Console {
 	api.Handle("GET /api/network", c.requireSession(c.getNetwork))
 	api.Handle("GET /api/links", c.requireSession(c.getLinks))
 	api.Handle("GET /api/schema", c.requireSession(c.getSchema))
-	api.Handle("POST /api/manage", c.requireSession(c.manage))
-	api.Handle("POST /api/send", c.requireSession(c.send))
-	api.Handle("POST /api/receive", c.requireSession(c.receive))
+	api.Handle("POST /api/manage", c.requireSession(atMostOnce(c.manage)))
+	api.Handle("POST /api/send", c.requireSession(atMostOnce(c.send)))
+	api.Handle("POST /api/receive", c.requireSession(atMostOnce(c.receive)))
 	api.Handle("POST /api/tap", c.requireSession(c.tap))
 	api.Handle("POST /api/forget", c.requireSession(c.forget))
 	api.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) {

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -66,7 +67,11 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	}
 	body, err := runOperation(ctx, agent, q.Operation, selector, attributes)
 	if errors.Is(err, context.DeadlineExceeded) && access.Changes(q.Operation) {
-		writeError(w, http.StatusGatewayTimeout, "timed out waiting for a response; the operation may still take effect, so check before you repeat it")
+		writeUncertain(w, http.StatusGatewayTimeout, "timed out waiting for a response")
+		return
+	}
+	if err != nil && access.Changes(q.Operation) && !isRefusal(err, l.conn) {
+		writeUncertain(w, http.StatusBadGateway, cmp.Or(conditionText(err), err.Error()))
 		return
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -33,7 +34,8 @@ type session struct {
 	// Two connections, so that waiting for a message blocks no other request.
 	manage, messages exclusiveConn
 
-	taps tapSlots // their links are on the connection of manage
+	taps    tapSlots // their links are on the connection of manage
+	actions recentActions
 
 	lastUsed time.Time // time of the last request; guarded by sessionTable.mu
 }
@@ -115,7 +117,10 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	state, err := l.conn.Send(ctx, q.Address, m.Append(nil))
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		writeError(w, http.StatusGatewayTimeout, "no credit or outcome from "+q.Address+": it has no receiver that accepts messages, or its queue is full or unavailable")
+		writeUncertain(w, http.StatusGatewayTimeout, "no credit or outcome from "+q.Address+": it has no receiver that accepts messages, or its queue is full or unavailable")
+		return
+	case err != nil && !isRefusal(err, l.conn):
+		writeUncertain(w, http.StatusBadGateway, cmp.Or(conditionText(err), err.Error()))
 		return
 	case err != nil:
 		writeLinkError(w, err, "publish to "+q.Address, "targets")
@@ -151,7 +156,7 @@ func outcomeOf(state amqp.Raw) (outcome, reason string) {
 	case amqp.CodeReleased:
 		return "released", "no receiver accepted the message"
 	}
-	return "modified", "the receiver disconnected or declined the message"
+	return "modified", "the receiver has declined the message, or has disconnected and may have received it"
 }
 
 // receive takes one message as the user.

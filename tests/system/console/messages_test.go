@@ -67,10 +67,7 @@ func TestConsoleActsOnOneMessage(t *testing.T) {
 
 	search("")
 	c.openMessage("job 0")
-	c.click("Purge…")
-	c.fill("selector", "n < 5")
-	c.confirm("Purge messages")
-	c.waitText("Purged 5 messages.")
+	n.Nodes["B"].Proc.Qdmanage(t, "", "purge", "--type", "queue", "--name", "dead", "selector=n < 5")
 	c.click("Delete message…") // the list is out of date
 	c.click("Delete the message")
 	c.waitIn("dialog [role=alert]", "no matching message is waiting at position 1")

@@ -96,6 +96,14 @@ func (c *console) typeInto(name string, keys ...string) {
 	c.press(keys...)
 }
 
+// paste inserts a text into the field that has the focus.
+func (c *console) paste(text string) {
+	c.t.Helper()
+	if _, err := chromedp.Call(c.ctx, input.InsertText, input.InsertTextParams{Text: text}); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 func backspaces(n int) string { return strings.Repeat(kb.Backspace, n) }
 
 // waitValue waits until a field has exactly this text.

@@ -160,7 +160,7 @@ func TestConsoleQueuePage(t *testing.T) {
 
 	n.Stop("B")
 	c.waitText("Router B is unreachable")
-	c.waitFor("no actions on a lost queue", `!document.querySelector("aside .actions")`)
+	c.waitFor("no actions on a lost queue", `!document.querySelector("aside .actions :enabled")`)
 	c.open("network?router=B")
 	c.waitIn("aside", "Router B is lost", "jobs")
 	c.waitLost("B")

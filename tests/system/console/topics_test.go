@@ -75,5 +75,6 @@ func TestConsoleSubscriptionsAndDeadLetters(t *testing.T) {
 	c.click("Replay…")
 	c.confirm("Replay dead letters", "queue dead of the broker on router B")
 	c.waitText("Replayed 1 message.")
+	c.waitIn(".browser", "No messages are waiting.")
 	waitDepths(n, "B", map[string]int64{"broker/jobs": 1, "broker/dead": 0})
 }

@@ -1,29 +1,39 @@
 // What the console asks of the router that serves it. Every answer is JSON; a refusal has the router's own words.
 
-/** An answer other than 2xx. status is 0 when there was none. */
+import { randomId } from "./model.js";
+
+/** An answer other than 2xx. status is 0 when there was none. A request that is uncertain may have changed something all the same. */
 export class Refusal extends Error {
-  constructor(status, text) {
+  constructor(status, text, uncertain = false) {
     super(text);
     this.status = status;
+    this.uncertain = uncertain;
   }
 }
 
-async function call(method, path, body) {
-  let answer;
+export const isUncertain = (error) => error instanceof Refusal && error.uncertain;
+
+/** actionId is set for a request that changes something (atMostOnce in unanswered.go). */
+async function call(method, path, body, actionId) {
+  const unanswered = (status, text) => new Refusal(status, actionId ? `${text} The action may have happened, so check before you repeat it.` : text, !!actionId);
+  let answer, value;
   try {
     answer = await fetch("api/" + path, {
       method,
-      headers: body ? { "Content-Type": "application/json" } : {},
+      headers: { ...(body && { "Content-Type": "application/json" }), ...(actionId && { "Action-Id": actionId }) },
       body: body && JSON.stringify(body),
       signal: AbortSignal.timeout(20_000),
     });
+    value = answer.headers.get("Content-Type")?.startsWith("application/json") ? await answer.json() : undefined;
   } catch {
-    throw new Refusal(0, "The router is not responding.");
+    throw unanswered(0, "The router is not responding.");
   }
-  const value = answer.headers.get("Content-Type")?.startsWith("application/json") ? await answer.json() : null;
-  if (!answer.ok) throw new Refusal(answer.status, value?.error ?? answer.statusText);
-  return value;
+  if (answer.ok && (value !== undefined || answer.status === 204)) return value ?? null;
+  if (typeof value?.error === "string") throw new Refusal(answer.status, value.error, !!value.uncertain);
+  throw unanswered(answer.status, `The answer, with HTTP status ${answer.status}, is not the console's. It may be from a proxy.`);
 }
+
+const change = (path, body) => call("POST", path, body, randomId());
 
 /** Who is logged in, and how one can be. */
 export const session = () => call("GET", "session");
@@ -44,13 +54,13 @@ export const schema = () => call("GET", "schema");
 export const MAX_ROWS = 2000;
 
 /** One management operation at one router: {router, operation, type, name, identity, attributes}. */
-export const manage = (request) => call("POST", "manage", request);
+export const manage = (request) => (/^(QUERY|READ|BROWSE|GET-.*)$/.test(request.operation) ? call("POST", "manage", request) : change("manage", request));
 
 /** Publishes a message (draft in publish.go). The answer is its outcome. */
-export const send = (message) => call("POST", "send", message);
+export const send = (message) => change("send", message);
 
 /** Stops showing a lost router. */
-export const forget = (router) => call("POST", "forget", { router });
+export const forget = (router) => change("forget", { router });
 
 /** Waits for one message: {address}. The answer is null when none came. */
-export const receive = (request) => call("POST", "receive", request);
+export const receive = (request) => change("receive", request);

@@ -2,7 +2,7 @@
 
 import { html } from "htm/preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { duration, octets } from "./format.js";
+import { clock, duration, octets } from "./format.js";
 import { placeOf } from "./model.js";
 import { Facts, Verdict } from "./parts.js";
 import { manageQueue, MessageActions } from "./queue-actions.js";
@@ -40,8 +40,11 @@ const isMap = (value) => typeof value === "object" && value !== null && !Array.i
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === "string" && value !== "" ? value : JSON.stringify(value));
 
-/** @param {{queue: import("./model.js").Queue, network: import("./model.js").Network, at: import("./model.js").Route}} props */
-export function Browser({ queue, network, at }) {
+/**
+ * The list is read again whenever the number in changes does.
+ * @param {{queue: import("./model.js").Queue, network: import("./model.js").Network, at: import("./model.js").Route, changes: number}} props
+ */
+export function Browser({ queue, network, at, changes }) {
   const selector = at.selector ?? "";
   const [typed, setTyped] = useKeptInStep("selector", selector);
   const [report, setReport] = useState("");
@@ -51,17 +54,20 @@ export function Browser({ queue, network, at }) {
   const setStarts = (positions) => amend({ from: positions.join(",") });
   const [refreshes, setRefreshes] = useState(0);
   const refresh = () => setRefreshes((n) => n + 1);
-  const [page, setPage] = useState(/** @type {{messages?: Message[], error?: string}} */ ({}));
+  const [page, setPage] = useState(/** @type {{messages?: Message[], time?: number, error?: string}} */ ({}));
+  useEffect(() => setPage({}), [selector, at.from]); // a refresh keeps the messages that are open
   useEffect(() => {
     let current = true;
-    setPage({});
     // One extra message shows whether there is a next page.
     manageQueue(queue, "BROWSE", { selector: selector || undefined, from: starts.length ? Number(starts.at(-1)) : undefined, count: PAGE_SIZE + 1 }).then(
-      (messages) => current && (messages.length || !starts.length ? setPage({ messages }) : setStarts(starts.slice(0, -1))), // a later page may have become empty
+      (messages) => current && (messages.length || !starts.length ? setPage({ messages, time: Date.now() }) : setStarts(starts.slice(0, -1))), // a later page may have become empty
       (error) => current && setPage({ error: messageOf(error) }),
     );
     return () => void (current = false);
-  }, [selector, at.from, refreshes]);
+  }, [selector, at.from, refreshes, changes]);
+  useEffect(() => { // "No messages are waiting" must not outlast an arrival
+    if (!selector && page.messages?.length === 0 && queue.messages > 0) refresh();
+  }, [network.time]);
   /** @param {SubmitEvent} event */
   function search(event) {
     event.preventDefault();
@@ -75,10 +81,10 @@ export function Browser({ queue, network, at }) {
     setReport(text);
     refresh();
   }
-  const { messages, error } = page;
+  const { messages, time, error } = page;
   const next = messages?.[PAGE_SIZE];
   return html`<div class="browser">
-    <div class="title"><p class="quiet">The waiting messages of ${placeOf(queue)}. Browsing does not consume them.</p>
+    <div class="title"><p class="quiet">The waiting messages of ${placeOf(queue)}${time && `, as of ${clock(time)}`}. Browsing does not consume them.</p>
       <span class="actions"><button onclick=${refresh}>Refresh</button>
         <button disabled=${!starts.length} onclick=${() => setStarts(starts.slice(0, -1))}>Previous</button>
         <button disabled=${!next} onclick=${() => next && setStarts([...starts, next.position])}>Next</button></span></div>

@@ -48,9 +48,9 @@ function Dependents({ target, network }) {
 
 /**
  * The router refuses to delete messages, so its count is what the user is asked about.
- * @param {{target: Target, network: Network, done: () => void, children?: ComponentChildren}} props children name the target, if its name is not enough
+ * @param {{target: Target, network: Network, done: () => void, disabled?: boolean, children?: ComponentChildren}} props children name the target, if its name is not enough
  */
-export function DeleteAction({ target, network, done, children }) {
+export function DeleteAction({ target, network, done, disabled, children }) {
   const { type, name, router, broker } = target;
   /** @param {FormData} form */
   async function remove(form) {
@@ -58,7 +58,7 @@ export function DeleteAction({ target, network, done, children }) {
     await api.manage({ router, type, identity: `${broker}/${name}`, operation: "DELETE", attributes });
     done();
   }
-  return html`<${Action} label="Delete" confirm=${`Delete the ${type}`} danger work=${remove}>
+  return html`<${Action} label="Delete" confirm=${`Delete the ${type}`} danger work=${remove} disabled=${disabled}>
     <p>Permanently delete ${children ?? html`${type} <b>${name}</b>`} of <b>${placeOf(target)}</b>.</p>
     <${Dependents} target=${target} network=${network} />
     <label><input type="checkbox" name="ifUnused" /> Only if it has no ${type === "topic" ? "subscriptions" : "consumers"}</label>

@@ -8,6 +8,7 @@ import { Field, initialTextOf, textOf, valueOf } from "./field.js";
 import { brokerLabel, placeOf } from "./model.js";
 import { Verdict } from "./parts.js";
 import { useKeptInStep } from "./route.js";
+import { attempt } from "./unanswered.js";
 import { Action, consentOf, isLoss, messageOf, Refused, tickOnEnter } from "./widgets.js";
 
 /** @import { Attribute } from "./field.js" */
@@ -76,7 +77,7 @@ export function EntityForm({ shape, entity, store: { network, session }, router,
     setRefusal("");
     setBusy(true);
     try {
-      const reply = await api.manage(request);
+      const reply = await attempt(`${fresh ? "Create" : "Change"} ${shape.name} ${name ?? entity.name ?? ""} at router ${router}.`, () => api.manage(request));
       if (reply?.warning) setWarning(reply.warning);
       else finish();
     } catch (error) {

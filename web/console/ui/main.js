@@ -18,6 +18,7 @@ import { Subscriptions } from "./subscriptions.js";
 import "./text.js";
 import { Topics } from "./topics.js";
 import { Addresses, Clients, Links } from "./traffic.js";
+import { Unanswered } from "./unanswered.js";
 
 // The tabs, each with its pages: name in the URL, title, component and key.
 const groups = Object.entries({
@@ -81,6 +82,7 @@ function App() {
   const search = useRef(null);
   const [help, setHelp] = useState(false);
   const [logoutError, setLogoutError] = useState("");
+  useEffect(() => setLogoutError(""), [session?.open]);
   usePosition();
 
   async function logOut() {
@@ -141,7 +143,7 @@ function App() {
     ${siblings.length > 1 && html`<nav class="pages" aria-label="pages">${siblings.map(([name, title]) => html`<a href=${"#" + name} aria-current=${name === pageName ? "page" : undefined}>${title}</a>`)}</nav>`}
     ${error && html`<p class="lost" role="status">${error} Showing data from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}
     ${logoutError && html`<p class="lost" role="alert">The logout has failed, so you may still be logged in. ${logoutError}</p>`}
-    <main><${Heading} title=${[at.queue ?? at.address ?? at.topic, pageTitle].filter(Boolean).join(" - ")} router=${network.self} /><${Page} store=${store} at=${at} go=${go} Table=${Table} /></main>
+    <main><${Heading} title=${[at.queue ?? at.address ?? at.topic, pageTitle].filter(Boolean).join(" - ")} router=${network.self} /><${Unanswered} /><${Page} store=${store} at=${at} go=${go} Table=${Table} /></main>
     ${help && html`<dialog ref=${(d) => d && !d.open && d.showModal()} onclose=${() => setHelp(false)} onclick=${() => setHelp(false)}><h2>Keyboard shortcuts</h2><dl>
       ${pages.map(([, title, , key]) => html`<dt><kbd>${key}</kbd></dt><dd>${title}</dd>`)}
       <dt><kbd>/</kbd></dt><dd>Filter</dd><dt><kbd>t</kbd></dt><dd>Switch theme</dd><dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>Move between rows or nodes</dd>

@@ -6,6 +6,7 @@ import * as api from "./api.js";
 import { Fold } from "./fold.js";
 import { useKept } from "./kept.js";
 import { Verdict } from "./parts.js";
+import { attempt } from "./unanswered.js";
 import { Action, messageOf } from "./widgets.js";
 
 /** @typedef {{state: import("./model.js").Health, text: string}} Outcome */
@@ -31,8 +32,8 @@ function requestOf(address, { fields: { priority, ttl, ...texts }, ...rest }) {
   return { address, ...texts, ...rest, priority: priority ? Number(priority) : undefined, ttl: ttl ? Number(ttl) : undefined };
 }
 
-/** @param {{id: string, address: string, router: string, destination?: string, durable?: boolean}} props the draft is kept under id */
-export function Publisher({ id, address, router, destination, durable }) {
+/** @param {{id: string, address: string, router: string, destination?: string, durable?: boolean, disabled?: boolean}} props the draft is kept under id */
+export function Publisher({ id, address, router, destination, durable, disabled }) {
   const [outcome, setOutcome] = useState(/** @type {Outcome | null} */ (null));
   const [busy, setBusy] = useState(false);
   const [kept, setDraft] = useKept("message for " + id, EMPTY);
@@ -54,7 +55,7 @@ export function Publisher({ id, address, router, destination, durable }) {
     setOutcome(null);
     setBusy(true);
     try {
-      const sent = await api.send(requestOf(address, draft));
+      const sent = await attempt(`Publish a message to ${address}.`, () => api.send(requestOf(address, draft)));
       const text = `The message was ${sent.outcome} after ${sent.milliseconds} ms${sent.reason ? `: ${sent.reason}` : "."}`;
       setOutcome({ state: sent.outcome === "accepted" ? "good" : "bad", text });
     } catch (error) {
@@ -78,7 +79,7 @@ export function Publisher({ id, address, router, destination, durable }) {
       <select name="propertyType" ...${property(row, "type")} aria-label="property type">${PROPERTY_TYPES.map((type) => html`<option>${type}</option>`)}</select>
       <input name="propertyValue" ...${property(row, "value")} aria-label="property value" placeholder="value" />
       <button type="button" aria-label="remove the property" onclick=${() => setProperties((all) => all.filter((_, i) => i !== row))}>×</button></div>`)}
-    <p class="actions"><button class="primary" disabled=${busy || !address}>Publish message</button>
+    <p class="actions"><button class="primary" disabled=${busy || disabled || !address}>Publish message</button>
       <button type="button" onclick=${() => setProperties((all) => [...all, { name: "", type: "string", value: "" }])}>Add application property</button>
       ${kept !== EMPTY && html`<button type="button" onclick=${() => setDraft(null)}>Clear</button>`}</p>
     ${outcome && html`<${Verdict} state=${outcome.state}><span role="status">${outcome.text}</span><//>`}
@@ -91,7 +92,7 @@ function Consumer({ address, router }) {
   // The dialog closes at once, so that the user can publish while the receiver waits.
   async function consume() {
     setResult({ state: "busy", text: "Waiting for a message…" });
-    api.receive({ address }).then(
+    attempt(`Consume one message from ${address}.`, () => api.receive({ address })).then(
       (message) => setResult(message ? { state: "good", text: "Consumed one message.", body: message.body } : { state: "busy", text: "No message arrived within five seconds." }),
       (error) => setResult({ state: "bad", text: messageOf(error) }),
     );

@@ -4,6 +4,7 @@ import { html } from "htm/preact";
 import * as api from "./api.js";
 import { DeleteAction } from "./delete.js";
 import { placeOf, plural } from "./model.js";
+import { listRoute } from "./route.js";
 import { Action, consentOf } from "./widgets.js";
 
 /** @import { Go, Network, Queue } from "./model.js" */
@@ -46,59 +47,65 @@ export function MessageActions({ queue, network, position, fingerprint, origin, 
   /** @param {string} operation @param {string} report @param {Record<string, unknown>} [more] */
   const run = (operation, report, more) => manageQueue(queue, operation, { position, fingerprint, ...more }).then((reply) => done(report + describeDropped(reply.dropped)));
   return html`<div class="actions">
-    ${origin && html`<${Action} label="Replay message" confirm="Replay the message" work=${(/** @type {FormData} */ form) => run("REPLAY", `Replayed message #${position}.`, consentOf(form))}>
+    ${origin && html`<${Action} label="Replay message" confirm="Replay the message" disabled=${queue.lost} work=${(/** @type {FormData} */ form) => run("REPLAY", `Replayed message #${position}.`, consentOf(form))}>
       <p>Return ${target} to queue <b>${origin}</b>.</p>
     <//>`}
-    <${Action} label="Move message" confirm="Move the message" disabled=${!others.length}
+    <${Action} label="Move message" confirm="Move the message" disabled=${queue.lost || !others.length}
       work=${(/** @type {FormData} */ form) => run("MOVE", `Moved message #${position} to ${form.get("to")}.`, { to: form.get("to"), ...consentOf(form) })}>
       <p>Move ${target} to another queue of that broker.</p>
       <${DestinationField} queues=${others} />
     <//>
-    <${Action} label="Delete message" confirm="Delete the message" danger work=${() => run("PURGE", `Deleted message #${position}.`)}>
+    <${Action} label="Delete message" confirm="Delete the message" disabled=${queue.lost} danger work=${() => run("PURGE", `Deleted message #${position}.`)}>
       <p>Permanently delete ${target}.</p>
     <//>
   </div>`;
 }
 
-/** @param {{queue: Queue, network: Network, selector: string, go: Go}} props selector is the search that the page shows */
-export function QueueActions({ queue, network, selector, go }) {
+/**
+ * The actions stay while the queue's router is lost, so that an open dialog can show its outcome.
+ * @param {{queue: Queue, network: Network, selector: string, changed: () => void, go: Go}} props selector is the search that the page shows
+ */
+export function QueueActions({ queue, network, selector, changed, go }) {
+  /** An operation that fails may have removed messages too. @param {string} operation @param {Record<string, unknown>} attributes */
+  const run = (operation, attributes) => manageQueue(queue, operation, attributes).finally(changed);
   const target = html`queue <b>${queue.name}</b> of <b>${placeOf(queue)}</b>`;
   const others = destinationsOf(queue, network);
 
   /** @param {FormData} form */
   async function purge(form) {
-    const { purged } = await manageQueue(queue, "PURGE", selectionOf(form));
+    const { purged } = await run("PURGE", selectionOf(form));
     return `Purged ${plural(purged, "message")}.`;
   }
   /** @param {FormData} form */
   async function move(form) {
-    const { moved, dropped } = await manageQueue(queue, "MOVE", { to: form.get("to"), ...selectionOf(form), ...consentOf(form) });
+    const { moved, dropped } = await run("MOVE", { to: form.get("to"), ...selectionOf(form), ...consentOf(form) });
     return `Moved ${plural(moved, "message")} to ${form.get("to")}.${describeDropped(dropped)}`;
   }
   /** @param {FormData} form */
   async function replay(form) {
-    const { replayed, skipped, reason, dropped } = await manageQueue(queue, "REPLAY", { origin: form.get("origin") || undefined, ...selectionOf(form), ...consentOf(form) });
+    const { replayed, skipped, reason, dropped } = await run("REPLAY", { origin: form.get("origin") || undefined, ...selectionOf(form), ...consentOf(form) });
     return `Replayed ${plural(replayed, "message")}.${describeDropped(dropped)}${skipped ? ` Skipped ${plural(skipped, "message")}: ${reason}` : ""}`;
   }
 
   return html`<h3>Actions</h3><div class="actions">
     ${!queue.site && html`
-      <${Action} label="Move" confirm="Move messages" work=${move} disabled=${!others.length}>
+      <${Action} label="Move" confirm="Move messages" work=${move} disabled=${queue.lost || !others.length}>
         <p>Move messages from ${target} to another queue of that broker.</p>
         <${DestinationField} queues=${others} />
         <${SelectionFields} selector=${selector} />
       <//>
-      <${Action} label="Replay" confirm="Replay dead letters" work=${replay}>
+      <${Action} label="Replay" confirm="Replay dead letters" work=${replay} disabled=${queue.lost}>
         <p>Return the dead letters in ${target} to the queues that they came from.</p>
         <label>Only those from this queue <input name="origin" placeholder="any" /></label>
         <${SelectionFields} selector=${selector} />
       <//>
-      <${Action} label="Purge" confirm="Purge messages" danger work=${purge}>
-        <p>Permanently delete messages from ${target}. It has ${plural(queue.messages, "message")}.</p>
+      <${Action} label="Purge" confirm="Purge messages" danger work=${purge} disabled=${queue.lost}>
+        <p>Permanently delete messages from ${target}.</p>
+        <p>It has ${plural(queue.messages, "message")}.</p>
         <${SelectionFields} selector=${selector} />
       <//>`}
     ${!queue.topic && queue.site !== "log" && html`
-      <${DeleteAction} target=${{ ...queue, type: "queue" }} network=${network} done=${() => go({ page: "queues" })} />
-      <button onclick=${() => go({ page: "configure", router: queue.router, type: "queue", entity: identityOf(queue) })}>Edit settings</button>`}
+      <${DeleteAction} target=${{ ...queue, type: "queue" }} network=${network} done=${() => go(listRoute("queues"))} disabled=${queue.lost} />
+      <button disabled=${queue.lost} onclick=${() => go({ page: "configure", router: queue.router, type: "queue", entity: identityOf(queue) })}>Edit settings</button>`}
   </div>`;
 }

@@ -1,6 +1,7 @@
 // The page of one queue: charts, clients, messages, settings and actions.
 
 import { html } from "htm/preact";
+import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { Browser } from "./browse.js";
 import { count, duration, octets } from "./format.js";
@@ -64,6 +65,7 @@ export function QueuePage({ queue, store, at, go }) {
   store.watched = key;
   /** @type {{answer?: Settings, error?: string}} */
   const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
+  const [changes, setChanges] = useState(0); // counts the actions on the queue's messages
   const health = queueHealth(queue);
   const cluster = network.clusters?.find((c) => c.key === queue.cluster);
   const address = queue.topic ?? queue.name;
@@ -82,12 +84,12 @@ export function QueuePage({ queue, store, at, go }) {
           <div class="card"><h3>Depth</h3><${Chart} history=${history.get("depth " + key)} labels=${["ready", "unsettled"]} unit="" format=${count} /></div>
           <div class="card"><h3>Message rates</h3><${Chart} history=${history.get("queue " + key)} labels=${["enqueued", "dequeued"]} /></div>
         </div>
-        ${!queue.lost && html`<nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
+        <nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
           html`<button aria-pressed=${name === view} onclick=${() => go({ ...at, ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
-        ${view === "clients" && html`<${Clients} queue=${queue} network=${network} filter=${at.filter} go=${go} />`}
-        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} at=${at} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
+        ${view === "clients" && !queue.lost && html`<${Clients} queue=${queue} network=${network} filter=${at.filter} go=${go} />`}
+        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} at=${at} changes=${changes} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
         ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
-        ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
+        ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}
       </div>
       <aside>
         ${health.state === "good" && !disagreement && html`<${Verdict} state="good">${health.text}<//>`}
@@ -97,7 +99,7 @@ export function QueuePage({ queue, store, at, go }) {
           <${Gauge} label="Size" value=${queue.octets} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${octets} />
           <${Facts} of=${settingsOf(queue, settings, go)} />`}
         ${error && html`<${Verdict} state="bad">Cannot read the queue's settings: ${error}<//>`}
-        ${session.mayChange && !queue.lost && html`<${QueueActions} queue=${queue} network=${network} selector=${selector} go=${go} />`}
+        ${session.mayChange && html`<${QueueActions} queue=${queue} network=${network} selector=${selector} changed=${() => setChanges((n) => n + 1)} go=${go} />`}
       </aside>
     </div>
   </section>`;
@@ -207,11 +209,10 @@ function Clients({ queue, network, filter, go }) {
 /** @param {{queue: Queue, settings?: Settings, network: Network}} props */
 function PublishToQueue({ queue, settings, network }) {
   if (queue.site) return html`<p class="quiet">Only a live queue accepts messages from clients.</p>`;
-  if (!settings) return null;
   const shards = network.queues.filter((q) => q.name === queue.name && !q.site && !q.lost);
   let destination = `It is stored by ${placeOf(queue)}.`;
   if (queue.topic) destination = "Every matching subscription of the topic gets a copy.";
-  else if (!settings.waypoint) destination = "This queue has no waypoint, so the message reaches it only if an autolink or a link route leads there.";
+  else if (settings && !settings.waypoint) destination = "This queue has no waypoint, so the message reaches it only if an autolink or a link route leads there.";
   else if (shards.length > 1) destination = `The queue is sharded, so the message is stored by one of these: ${shards.map(placeOf).join("; ")}.`;
-  return html`<${Publisher} id=${"queue " + queueKey(queue)} address=${queue.topic ?? queue.name} router=${network.self} destination=${destination} durable=${settings.durable} />`;
+  return html`<${Publisher} id=${"queue " + queueKey(queue)} address=${queue.topic ?? queue.name} router=${network.self} destination=${destination} durable=${queue.durable} disabled=${queue.lost} />`;
 }

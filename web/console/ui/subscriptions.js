@@ -72,7 +72,7 @@ function Details({ subscription: s, network, mayChange, go }) {
       ["Messages", count(s.messages)], ["Consumers", count(s.consumers)], ["Offline for", s.consumers ? null : duration(s.idle)],
     ]} />
     <div class="actions"><button onclick=${() => go(queueRoute({ ...s, name: s.queue }))}>Show its queue</button>
-      ${mayChange && !s.lost && html`<${DeleteAction} target=${{ ...s, type: "subscription", name: s.queue }} network=${network} done=${close}>
+      ${mayChange && html`<${DeleteAction} target=${{ ...s, type: "subscription", name: s.queue }} network=${network} done=${close} disabled=${s.lost}>
         subscription <b>${nameOf(s)}</b>${s.clientId && html` of client <b>${s.clientId}</b>`} to topic <b>${s.topic}</b>
       <//>`}
       <button onclick=${close}>Close</button></div>`;

@@ -2,8 +2,10 @@
 
 import { html } from "htm/preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { isUncertain } from "./api.js";
 import { count, rate } from "./format.js";
 import { Verdict } from "./parts.js";
+import { attempt } from "./unanswered.js";
 
 /** @import { ComponentChildren } from "preact" */
 
@@ -45,7 +47,7 @@ export function tickOnEnter(event) {
  * @property {(form: FormData) => Promise<string | void>} work performs the action, and may return a report
  * @property {boolean} [danger] whether the action destroys something
  * @property {boolean} [disabled]
- * @property {ComponentChildren} children says what will happen and where; may have form fields
+ * @property {ComponentChildren} children start with a paragraph that says what will happen and where; may have form fields
  */
 
 /**
@@ -55,47 +57,61 @@ export function tickOnEnter(event) {
 export function Action(props) {
   const [open, setOpen] = useState(false);
   const [report, setReport] = useState("");
+  const typed = useRef(/** @type {FormData | null} */ (null));
   /** @param {string | void} result */
   function finish(result) {
     setReport(result || "");
     setOpen(false);
   }
-  return html`${open && html`<${Confirmation} ...${props} finish=${finish} />`}
+  return html`${open && html`<${Confirmation} ...${props} typed=${typed} finish=${finish} />`}
     <button type="button" class=${props.danger ? "danger" : ""} disabled=${props.disabled} onclick=${() => setOpen(true)}>${props.label}…</button>
     ${report && html`<span class="report" role="status">${report}</span>`}`;
 }
 
-/** @param {ActionProps & {finish: (report: string | void) => void}} props */
-function Confirmation({ label, confirm, work, danger, children, finish }) {
+/**
+ * After an action was cut off, the dialog does not offer it again: the user first has to close it and check. typed then has the fields for its next opening.
+ * @param {ActionProps & {typed: {current: FormData | null}, finish: (report: string | void) => void}} props
+ */
+function Confirmation({ label, confirm, work, danger, disabled, children, typed, finish }) {
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
-  const [busy, setBusy] = useState(false);
+  const [state, setState] = useState(/** @type {"asking" | "busy" | "cut off"} */ ("asking"));
+  const busy = state === "busy";
   const [error, setError] = useState("");
-  useEffect(() => dialog.current?.showModal(), []);
+  useEffect(() => {
+    for (const field of dialog.current?.querySelectorAll("input, select") ?? []) {
+      if (!typed.current || !(field instanceof HTMLInputElement || field instanceof HTMLSelectElement)) continue;
+      if (field instanceof HTMLInputElement && field.type === "checkbox") field.checked = typed.current.has(field.name);
+      else field.value = String(typed.current.get(field.name));
+    }
+    typed.current = null;
+    dialog.current?.showModal();
+  }, []);
   /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
   async function submit(event) {
     event.preventDefault();
     event.stopPropagation(); // the button may be part of another form
     const form = new FormData(event.currentTarget);
-    setBusy(true);
+    setState("busy");
     setError("");
     try {
-      finish(await work(form));
+      finish(await attempt(event.currentTarget.querySelector("p")?.innerText ?? label, () => work(form)));
     } catch (refusal) {
+      if (isUncertain(refusal)) typed.current = form;
       setError(messageOf(refusal));
-      setBusy(false);
+      setState(isUncertain(refusal) ? "cut off" : "asking");
     }
   }
   /** Closing the dialog would not stop the action, and would hide its error. @param {Event} event */
   const keepWhileBusy = (event) => busy && event.preventDefault();
   /** A consent is for the request that was refused, so it ends when another field changes. @param {Event & {target: HTMLInputElement}} event */
-  const forgetRefusal = (event) => event.target.name !== "consent" && setError("");
+  const forgetRefusal = (event) => state === "asking" && event.target.name !== "consent" && setError("");
   return html`<dialog ref=${dialog} class="confirm" aria-label=${label} oncancel=${keepWhileBusy} onclose=${() => finish()}>
     <form onsubmit=${submit} oninput=${forgetRefusal} onkeypress=${tickOnEnter}>
     <h2>${label}</h2>
     ${children}
     ${error && html`<${Refused} text=${error} />`}
-    <p class="actions"><button type="button" autofocus=${danger} disabled=${busy} onclick=${() => dialog.current?.close()}>Cancel</button>
-      <button class=${danger ? "danger solid" : "primary"} disabled=${busy}>${confirm}</button></p>
+    <p class="actions"><button type="button" autofocus=${danger} disabled=${busy} onclick=${() => dialog.current?.close()}>${state === "cut off" ? "Close" : "Cancel"}</button>
+      <button class=${danger ? "danger solid" : "primary"} disabled=${disabled || state !== "asking"}>${confirm}</button></p>
   </form></dialog>`;
 }
 
