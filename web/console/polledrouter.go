@@ -300,6 +300,7 @@ func (s *polledRouter) updateLinks(t *client.Table, clients map[string]*clientRo
 		}
 		key, routed := r.text("owningAddr"), r.value("peer") != nil
 		l.Address, _ = address.ProgramName(key)
+		l.Anonymous = key == "" && !routed && l.Direction == "in"
 		if routed && l.Direction == "in" {
 			s.trafficRate += l.Rate
 		}

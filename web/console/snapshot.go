@@ -124,6 +124,7 @@ func (a *addressRow) add(at *addressAt) {
 }
 
 // links returns the links that match router, connection and address; "" matches all, except those of embedded brokers.
+// An anonymous sender matches if it has sent messages, and the address has got some at its router.
 // Beyond maxLinks, it keeps the blocked and the busiest links.
 func (o *observer) links(router, connection, address string) []linkRow {
 	o.mu.Lock()
@@ -133,8 +134,10 @@ func (o *observer) links(router, connection, address string) []linkRow {
 		if (router != "" && id != router) || o.routers[id].unreachable {
 			continue
 		}
+		at := o.routers[id].addresses[address]
 		for _, l := range o.routers[id].links {
-			if ((connection == "" && !l.Embedded) || l.Connection == connection) && (address == "" || l.Address == address) {
+			maySend := l.Anonymous && l.Count > 0 && at != nil && at.In > 0
+			if ((connection == "" && !l.Embedded) || l.Connection == connection) && (address == "" || l.Address == address || maySend) {
 				list = append(list, l)
 			}
 		}

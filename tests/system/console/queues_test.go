@@ -34,7 +34,8 @@ func (c *console) openMessage(text string) {
 	c.waitFor("the message "+text, fmt.Sprintf(`(m => m && (m.open = true))([...document.querySelectorAll(".message")].find(m => m.innerText.includes(%q)))`, text))
 }
 
-// checkFits checks that the open page needs no sideways scrolling on a phone or a laptop.
+// checkFits checks that the open page needs no sideways scrolling on a phone or a laptop. The table of the Configure page may
+// scroll, because its columns depend on the entities.
 func (c *console) checkFits() {
 	c.t.Helper()
 	for _, width := range []int64{390, 1280} {

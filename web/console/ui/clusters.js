@@ -3,7 +3,7 @@
 import { html } from "htm/preact";
 import * as api from "./api.js";
 import { count, duration, octets } from "./format.js";
-import { clusterHealth, memberHealth, stateHealth } from "./health.js";
+import { asFarAsChecked, clusterHealth, memberHealth, stateHealth } from "./health.js";
 import { brokerLabel, plural } from "./model.js";
 import { Table, Verdict } from "./parts.js";
 import { Action, numberColumn, Status, textColumn } from "./widgets.js";
@@ -52,15 +52,16 @@ const BROKER_COLUMNS = [
 const rowKey = (row) => JSON.stringify([row.router, row.kind, row.name]);
 
 /** @param {PageProps} props */
-export function Clusters({ store: { network, session }, at }) {
+export function Clusters({ store, at }) {
+  const { network, session } = store;
   if (session.scope === "tenant") return html`<section><h2>Clusters</h2><p class="quiet">Tenants share the brokers, so only the router's operator can see them.</p></section>`;
   return html`<section class="clusters">
     ${network.clusters?.map((c) => html`<${ClusterView} key=${c.key} cluster=${c} network=${network} mayChange=${session.mayChange} filter=${at.filter} />`)
-      ?? html`<div><h2>Clusters</h2><p class="quiet">No cluster is configured.</p></div>`}
+      ?? html`<div><h2>Clusters</h2><p class="quiet">${asFarAsChecked("No cluster is configured.", store)}</p></div>`}
     <div class="replication"><h2>Site replication</h2>
-      <${Table} id="replication" rows=${network.replication ?? []} columns=${REPLICATION_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Name" }} empty="No replication is configured." /></div>
+      <${Table} id="replication" rows=${network.replication ?? []} columns=${REPLICATION_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Name" }} empty=${asFarAsChecked("No replication is configured.", store)} /></div>
     <div class="brokers"><h2>Brokers</h2>
-      <${Table} id="brokers" rows=${network.brokers ?? []} columns=${BROKER_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Broker" }} empty="No router has an embedded broker." /></div>
+      <${Table} id="brokers" rows=${network.brokers ?? []} columns=${BROKER_COLUMNS} filter=${at.filter} rowKey=${rowKey} sort=${{ name: "Broker" }} empty=${asFarAsChecked("There is no embedded broker.", store)} /></div>
   </section>`;
 }
 

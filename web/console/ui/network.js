@@ -3,18 +3,21 @@
 import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import * as api from "./api.js";
+import { isApplication } from "./clients.js";
 import { Few } from "./fold.js";
 import { clock, count, duration, octets, rate } from "./format.js";
+import { asFarAsChecked } from "./health.js";
 import { LostPanel } from "./lost.js";
+import { plural } from "./model.js";
 import { Neighbours } from "./neighbours.js";
 import { Chart, Facts, Panel, RouterChoice, Verdict } from "./parts.js";
 import { ProblemList } from "./problems.js";
 import { Rollout, sharedFileOf } from "./rollout.js";
 import { sum, useAnswer } from "./store.js";
 import { Topology } from "./topology.js";
-import { isApplication } from "./traffic.js";
 
-function Summary({ store: { network, history }, go }) {
+function Summary({ store, go }) {
+  const { network, history } = store;
   return html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}${network.lost && `, ${count(network.lost.length)} lost`}</h2>
     <${Chart} key="network" history=${history.get("network")} />
     <${Facts} of=${[["Unsettled messages", count(sum(network.addresses, "unsettled"))]]} />
@@ -22,7 +25,7 @@ function Summary({ store: { network, history }, go }) {
     <h3>Busiest addresses</h3>
     <ol class="busiest">${network.addresses.filter((a) => a.rateIn + a.rateOut > 0).sort((a, b) => b.rateIn + b.rateOut - a.rateIn - a.rateOut).slice(0, 6)
       .map((a) => html`<li><button class="plain" onclick=${() => go({ page: "addresses", address: a.name })}>${a.name}</button> <span>${rate(Math.max(a.rateIn, a.rateOut))}/s</span></li>`)}</ol>
-    ${!network.addresses.some((a) => a.rateIn + a.rateOut > 0) && html`<p class="quiet">No traffic at the moment.</p>`}`;
+    ${!network.addresses.some((a) => a.rateIn + a.rateOut > 0) && html`<p class="quiet">${network.rated ? asFarAsChecked("There is no traffic.", store) : "Measuring the traffic…"}</p>`}`;
 }
 
 export const Problems = ({ store, at, go }) => html`<section class="split">
@@ -51,7 +54,7 @@ function RouterPanel({ router, network, history, go }) {
       ["Senders without credit", router.blocked ? count(router.blocked) : null],
       ["Neighbours", near.length ? html`<${Few} id="neighbours" items=${near.map((h) => (h.from === router.id ? h.to : h.from)).sort()} most=${8} />` : null],
     ]} />
-    <p><button onclick=${() => go({ page: "clients", filter: router.id })}>${count(clients.length)} client${clients.length === 1 ? "" : "s"}</button>
+    <p><button onclick=${() => go({ page: "clients", router: router.id })}>${network.clientsLeftOut > 0 ? "Clients" : plural(clients.length, "client")}</button>
     ${" "}<button onclick=${() => go({ page: "configure", router: router.id })}>Configure</button></p>
     <${Neighbours} traffic=${router.traffic} />`;
 }
@@ -61,7 +64,7 @@ export function Network({ store, at, go }) {
   const router = network.routers.find((r) => r.id === at.router);
   const lost = network.lost?.find((r) => r.id === at.router);
   return html`<section class="split">
-    <${Topology} id="network" network=${network} selected=${at.router} select=${(s) => (s.embedded ? go({ page: "queues", filter: s.router }) : s.clients ? go({ page: "clients", filter: s.router }) : go({ page: "network", router: s.router === at.router ? undefined : s.router }))} />
+    <${Topology} id="network" network=${network} selected=${at.router} select=${(s) => (s.embedded ? go({ page: "queues", router: s.router }) : s.clients ? go({ page: "clients", router: s.router }) : go({ page: "network", router: s.router === at.router ? undefined : s.router }))} />
     <${Panel} of=${(router ?? lost)?.id}>${lost ? html`<${LostPanel} key=${lost.id} router=${lost} store=${store} />` : router
       ? html`<${RouterPanel} router=${router} network=${network} history=${history} go=${go} />`
       : html`<${Summary} store=${store} go=${go} />`}
@@ -74,7 +77,7 @@ export function Refused({ store, at, Table }) {
   const { failures, failuresLeftOut } = store.network;
   return html`<section><h2>Refusals and failures</h2>
     <${Table} rows=${failures} filter=${at.filter} rowKey=${(f) => `${f.time} ${f.router} ${f.what} ${f.reason} ${f.host}`} sort=${{ name: "time", down: true }}
-      empty="No recent refusals or failures." columns=${[
+      empty=${asFarAsChecked("No recent refusals or failures.", store)} columns=${[
         { name: "time", title: "Last seen", value: (f) => f.time, show: (f) => clock(f.time) },
         { name: "count", title: "Count", number: true, value: (f) => f.count },
         { name: "router", title: "Router", value: (f) => f.router },

@@ -1,13 +1,14 @@
 // Shows the routers' lists of problems, the differences between routers, and the routers that the console cannot reach.
 
 import { html } from "htm/preact";
+import { clientRoute } from "./clients.js";
 import { dispatchProblems } from "./dispatch.js";
 import { Fold } from "./fold.js";
 import { count, duration } from "./format.js";
 import { hashOf, plural, queueRoute, sentence } from "./model.js";
 import { Verdict } from "./parts.js";
 
-/** @import { Network, Problem, Route } from "./model.js" */
+/** @import { Client, Network, Problem, Route } from "./model.js" */
 
 const SEVERITIES = ["critical", "warning", "info"];
 const MOST_OF_A_KIND = 3; // further ones are folded
@@ -58,12 +59,15 @@ export function Badge({ network }) {
  * @param {Network} network
  * @returns {[string, Route]}
  */
-function detailsOf({ router, subject, address, client, report }, network) {
+function detailsOf({ router, subject, address, client, report, count: times, age = 0 }, network) {
   const page = PAGES[report ?? ""];
   if (page === "refused") return ["failures", { page }];
   const queue = network.queues.find((q) => q.router === router && `${q.broker}/${q.name}` === subject);
   if (queue) return ["queue", queueRoute(queue)];
-  if (client && network.clients.some((c) => `${c.router} ${c.id}` === client)) return ["client", { page: "clients", client }];
+  // A client that has connected after an incident has only inherited the id, at a restart of its router. Uptimes are in whole seconds.
+  const wasConnected = (/** @type {Client} */ c) => !times || c.uptime + (network.routers.find((r) => r.id === c.router)?.age ?? 0) + 2 >= age;
+  const toClient = clientRoute(network, client, wasConnected);
+  if (toClient) return ["client", toClient];
   if (address && network.addresses.some((a) => a.name === address)) return ["address", { page: "addresses", address }];
   if (page) return [page, { page, router: page === "log" ? router : undefined }];
   return ["router", { page: "network", router }];

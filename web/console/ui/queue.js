@@ -2,13 +2,13 @@
 
 import { html } from "htm/preact";
 import { useState } from "preact/hooks";
-import * as api from "./api.js";
+import { AnonymousSenders, ClientTable, CutShort, useLinksOf } from "./address-clients.js";
 import { Browser } from "./browse.js";
 import { count, duration, octets } from "./format.js";
 import { queueHealth, readyOf } from "./health.js";
 import { HOW_TO_MANAGE } from "./labels.js";
 import { hashOf, placeOf, plural, queueKey, queueRoute } from "./model.js";
-import { Chart, Facts, Table, Verdict } from "./parts.js";
+import { Chart, Facts, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
 import { Publisher } from "./publish.js";
 import { manageQueue, QueueActions } from "./queue-actions.js";
@@ -16,10 +16,9 @@ import { listRoute } from "./route.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
 import { withVisibleEnds } from "./text.js";
-import { MAX_LINKS } from "./traffic.js";
-import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
+import { usePolled } from "./widgets.js";
 
-/** @import { Go, Network, PageProps, Queue } from "./model.js" */
+/** @import { Network, PageProps, Queue } from "./model.js" */
 
 /**
  * The attributes of a queue that the page shows.
@@ -49,11 +48,6 @@ import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
  * @property {boolean} [singleActiveConsumer]
  * @property {number} [ackTimeout]
  * @property {string | null} [lastValueKey]
- */
-
-/**
- * @typedef {{id: string, router: string, connection: string, client: string, direction: string, role: string, embedded?: boolean, rate: number,
- *   credit: number, unsettled: number, count: number, why?: string}} Link
  */
 
 const VIEWS = { clients: "Clients", messages: "Messages", publish: "Publish", tap: "Tap" };
@@ -86,7 +80,7 @@ export function QueuePage({ queue, store, at, go }) {
         </div>
         <nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
           html`<button aria-pressed=${name === view} onclick=${() => go({ ...at, ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
-        ${view === "clients" && !queue.lost && html`<${Clients} queue=${queue} network=${network} filter=${at.filter} go=${go} />`}
+        ${view === "clients" && !queue.lost && html`<${Clients} queue=${queue} network=${network} filter=${at.filter} />`}
         ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} at=${at} changes=${changes} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
         ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}
@@ -97,7 +91,7 @@ export function QueuePage({ queue, store, at, go }) {
         ${settings && html`<h3>Limits and settings</h3>
           <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />
           <${Gauge} label="Size" value=${queue.octets} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${octets} />
-          <${Facts} of=${settingsOf(queue, settings, go)} />`}
+          <${Facts} of=${settingsOf(queue, settings, network)} />`}
         ${error && html`<${Verdict} state="bad">Cannot read the queue's settings: ${error}<//>`}
         ${session.mayChange && html`<${QueueActions} queue=${queue} network=${network} selector=${selector} changed=${() => setChanges((n) => n + 1)} go=${go} />`}
       </aside>
@@ -152,11 +146,17 @@ function statisticsOf(queue, network, settings) {
 /**
  * @param {Queue} queue
  * @param {Settings} settings
- * @param {Go} go
+ * @param {Network} network
  */
-function settingsOf(queue, settings, go) {
-  /** @param {string | null} name a queue on the same broker */
-  const link = (name) => name && html`<button class="plain link" onclick=${() => go(queueRoute({ ...queue, name }))}>${name}</button>`;
+function settingsOf(queue, settings, network) {
+  /** @param {string | null} name a queue or topic on the same broker */
+  function link(name) {
+    if (!name) return null;
+    /** @param {Queue} other */
+    const isMeant = (other) => other.name === name && other.router === queue.router && other.broker === queue.broker;
+    if (network.topics?.some(isMeant)) return html`<a href=${hashOf({ page: "subscriptions", topic: name })}>${name}</a> (topic)`;
+    return network.queues.some(isMeant) ? html`<a href=${hashOf(queueRoute({ ...queue, name }))}>${name}</a>` : name;
+  }
   return [
     ["When full", settings.limitPolicy === "ring" ? "drop the oldest" : settings.limitPolicy],
     ["Durable", settings.durable ? "yes" : "no"],
@@ -180,30 +180,20 @@ function Gauge({ label, value, limit, pause, format }) {
       title=${pause ? `Senders are paused above ${format(pause)}` : undefined}></meter>`}</div>`;
 }
 
-/** @param {{queue: Queue, network: Network, filter?: string, go: Go}} props */
-function Clients({ queue, network, filter, go }) {
-  /** @type {{answer?: Link[], error?: string}} */
-  const { answer, error } = usePolled(() => api.links({ address: queue.topic ?? queue.name }), network.time);
+/** @param {{queue: Queue, network: Network, filter?: string}} props */
+function Clients({ queue, network, filter }) {
+  const { answer, error } = useLinksOf(queue.topic ?? queue.name, network);
   if (!answer) return error && html`<${Verdict} state="bad">${error}<//>`;
   // A client of a broker listener reaches only that router's broker.
   const links = answer.filter((l) => !l.embedded && (l.role !== "broker" || l.router === queue.router));
   const shared = queue.topic || network.queues.some((q) => q !== queue && q.name === queue.name && !q.site);
-  /** @type {import("./widgets.js").Column<Link>[]} */
-  const columns = [
-    textColumn("Client", (l) => l.client),
-    textColumn("Router", (l) => l.router),
-    rateColumn("Messages/s", (l) => l.rate),
-    numberColumn("Deliveries", (l) => l.count),
-    numberColumn("Credit", (l) => l.credit),
-    numberColumn("Unsettled", (l) => l.unsettled),
-  ];
   /** @param {string} direction @param {string} noun @param {number} attached */
   const table = (direction, noun, attached) => html`<h3>${plural(attached, noun)}</h3>
-    <${Table} id=${noun + "s"} rows=${links.filter((l) => l.direction === direction)} filter=${filter} columns=${columns} sort=${{ name: "Client" }} empty=""
-      rowKey=${(/** @type {Link} */ l) => `${l.router} ${l.id}`} choose=${(/** @type {Link} */ l) => go({ page: "clients", client: `${l.router} ${l.connection}` })} />`;
+    <${ClientTable} id=${noun + "s"} links=${links.filter((l) => l.direction === direction && !l.anonymous)} network=${network} filter=${filter} />`;
   return html`<div class="clients">${table("out", "consumer", queue.consumers)}${table("in", "producer", queue.producers)}
+    <${AnonymousSenders} links=${links} network=${network} filter=${filter} />
     ${shared && links.length > 0 && html`<p class="quiet">The tables list all clients of the address ${queue.topic ?? queue.name}, which other queues share.</p>`}
-    ${answer.length === MAX_LINKS && html`<p class="quiet">Showing only ${MAX_LINKS} links: blocked links first, then the busiest.</p>`}</div>`;
+    <${CutShort} links=${answer} /></div>`;
 }
 
 /** @param {{queue: Queue, settings?: Settings, network: Network}} props */

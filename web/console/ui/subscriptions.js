@@ -3,6 +3,7 @@
 import { html } from "htm/preact";
 import { DeleteAction } from "./delete.js";
 import { count, duration } from "./format.js";
+import { asFarAsChecked } from "./health.js";
 import { queueRoute } from "./model.js";
 import { Facts, Panel, Table, Verdict } from "./parts.js";
 import { currentRoute } from "./route.js";
@@ -55,7 +56,7 @@ export function Subscriptions({ store, at, go }) {
   const chosen = rows.find((s) => s.router === at.router && s.identity === at.subscription);
   return html`<section class=${chosen ? "split detail" : ""}><div><h2>${at.topic != null && html`<a class="quiet" href="#topics">Topics</a> / ${at.topic} / `}Subscriptions</h2>
     <${Table} rows=${rows} columns=${chosen && !at.filter ? COLUMNS : [...COLUMNS, ...DETAIL_COLUMNS]} filter=${at.filter} rowKey=${keyOf} chosen=${chosen && keyOf(chosen)}
-      sort=${{ name: "Topic" }} empty=${at.topic == null ? "No topic has a subscription." : "The topic has no subscriptions."}
+      sort=${{ name: "Topic" }} empty=${asFarAsChecked(at.topic == null ? "No topic has a subscription." : "The topic has no subscriptions.", store)}
       choose=${(/** @type {Subscription} */ s) => go({ ...at, router: s.router, subscription: s === chosen ? undefined : s.identity })} />
     ${at.topic != null && html`<${TapCard} tap=${tap} address=${at.topic} store=${store} />`}</div>
     ${chosen && html`<${Panel} of=${keyOf(chosen)}><${Details} key=${keyOf(chosen)} subscription=${chosen} network=${network} mayChange=${session.mayChange} go=${go} /><//>`}

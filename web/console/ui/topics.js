@@ -1,7 +1,7 @@
 // The list of all topics in the network.
 
 import { html } from "htm/preact";
-import { queueHealth, storageOf } from "./health.js";
+import { asFarAsChecked, queueHealth, storageOf } from "./health.js";
 import { Table } from "./parts.js";
 import { numberColumn, rateColumn, Status, textColumn } from "./widgets.js";
 
@@ -34,10 +34,11 @@ const COLUMNS = [
 ];
 
 /** @param {PageProps} props */
-export function Topics({ store: { network, session }, at, go }) {
+export function Topics({ store, at, go }) {
+  const { network, session } = store;
   return html`<section class="queues">
     <div class="title"><h2>Topics</h2>${session.mayChange && html`<button onclick=${() => go({ page: "configure", type: "topic", entity: "" })}>New topic</button>`}</div>
     <${Table} rows=${network.topics ?? []} columns=${COLUMNS} filter=${at.filter} rowKey=${(/** @type {Topic} */ t) => JSON.stringify([t.router, t.broker, t.name])}
-      sort=${{ name: "Topic" }} choose=${(/** @type {Topic} */ t) => go({ page: "subscriptions", topic: t.name })} empty="No topics are configured." />
+      sort=${{ name: "Topic" }} choose=${(/** @type {Topic} */ t) => go({ page: "subscriptions", topic: t.name })} empty=${asFarAsChecked("No topics are configured.", store)} />
   </section>`;
 }
