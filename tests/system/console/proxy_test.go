@@ -163,12 +163,34 @@ func TestConsoleBehindAReverseProxy(t *testing.T) {
 
 	c.run("a frozen router", "queues?queue=jobs&view=publish", func(c *console) {
 		c.typeInto("body", "in the cold")
-		c.waitIn("aside", "Limits and settings")
+
+		// B freezes when both requests are on their way, because the page offers no action once it has noticed.
+		held, frozen := make(chan struct{}, 2), make(chan struct{})
+		hold := func(w http.ResponseWriter, r *http.Request) {
+			held <- struct{}{}
+			select {
+			case <-frozen:
+				proxy.forward.ServeHTTP(w, r)
+			case <-c.t.Context().Done():
+			}
+		}
+		waitHeld := func(requests int) {
+			testnet.WaitUntil(c.t, "a request at the proxy", func() bool { return len(held) == requests })
+		}
+		proxy.loseRequest("api/send", hold)
+		c.push("Publish message")
+		waitHeld(1)
+		proxy.loseRequest("PURGE", hold)
+		c.push("Purge…")
+		c.typeInto("count", "2", kb.Enter)
+		waitHeld(2)
 		n.Nodes["B"].Proc.Pause(c.t)
 		defer n.Nodes["B"].Proc.Resume(c.t)
-		c.push("Publish message")
-		c.waitIn(".publish [role=status]", "may have")
+		close(frozen)
+
 		c.waitText("Router B is unreachable")
+		c.waitIn("dialog [role=alert]", "may have happened")
+		c.waitValue("count", "2")
 		c.waitIn(".publish [role=status]", "may have")
 		c.waitValue("body", "in the cold")
 	})

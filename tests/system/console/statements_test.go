@@ -53,6 +53,7 @@ func TestConsoleStatementsAndLinks(t *testing.T) {
 		attachSender(n, "A", "patient", "nowhere")
 		c.waitIn(".problems", "nowhere")
 		c.clickOn(".problems a", "Show address")
+		c.waitIn("aside dl", "Blocked senders patient")
 		c.waitIn(".address .clients tr", "patient A", "No receiver is attached to nowhere")
 		c.checkFits()
 	})

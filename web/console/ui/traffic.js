@@ -4,6 +4,7 @@ import { html } from "htm/preact";
 import { AnonymousSenders, ClientName, ClientTable, CutShort, useLinksOf } from "./address-clients.js";
 import * as api from "./api.js";
 import { clientKey, clientRoute, disconnect, isApplication } from "./clients.js";
+import { Few } from "./fold.js";
 import { count, duration, rate } from "./format.js";
 import { addressHealth, asFarAsChecked, backlogOf, queuesOfAddress } from "./health.js";
 import { hashOf } from "./model.js";
@@ -76,6 +77,7 @@ function Address({ address, tap, store, filter, go }) {
   const anonymous = links.filter((l) => l.anonymous);
   const health = addressHealth(address, answer && links, store);
   const queues = queuesOfAddress(address.name, network);
+  const waiting = links.filter((l) => l.why && l.direction === "in" && !l.anonymous).map((l) => html`<${ClientName} link=${l} network=${network} />`);
   const cause = clientRoute(network, address.why?.client);
   const table = (title, direction) => {
     const own = links.filter((l) => l.direction === direction && !l.anonymous);
@@ -95,6 +97,7 @@ function Address({ address, tap, store, filter, go }) {
       <${Facts} of=${[
         ["Distribution", distributionOf(address)],
         ["Senders", count(address.senders) + (anonymous.length ? `, and up to ${count(anonymous.length)} anonymous` : "")],
+        ["Blocked senders", waiting.length ? html`<${Few} id="blocked" items=${waiting} most=${3} />` : null],
         ["Receivers", count(address.receivers)],
         ["Total sent", count(address.total)],
         ["Waiting in queues", queues.length ? count(backlogOf(queues)) : null],
