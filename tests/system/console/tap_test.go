@@ -30,7 +30,7 @@ func TestConsoleTap(t *testing.T) {
 	}
 	send := func(s *amqp.Sender, body string, p amqp.MessageProperties) {
 		t.Helper()
-		if _, err := s.SendWithReceipt(t.Context(), &amqp.Message{Value: body, Properties: &p}, nil); err != nil {
+		if _, err := s.SendWithReceipt(t.Context(), &amqp.Message{Value: body, Properties: &p, ApplicationProperties: map[string]any{"shop": "7"}}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -44,7 +44,7 @@ func TestConsoleTap(t *testing.T) {
 	c.check("bodies")
 	c.click("Start tap")
 	c.waitIn(".tap", "Tapping at 2 of 2 routers. 0 lines; 0 skipped.")
-	send(shop, markup+strings.Repeat("long", 60), amqp.MessageProperties{MessageID: uint64(7), ReplyTo: new("answers")})
+	send(shop, markup+strings.Repeat("long", 60), amqp.MessageProperties{MessageID: uint64(7), ReplyTo: new("answers"), GroupID: new("north")})
 	m, err := service.Receive(t.Context(), nil)
 	if err == nil {
 		err = service.RejectMessage(t.Context(), m, &amqp.Error{Condition: "app:no-stock", Description: markup})
@@ -53,7 +53,8 @@ func TestConsoleTap(t *testing.T) {
 		t.Fatal(err)
 	}
 	const shown = `<img src=x>\u202e`
-	c.waitIn(".tap li", "rejected", "from shop"+shown+"@A", "to billing@B", "id ulong:7", "reply to answers", "app:no-stock", shown+"longlong")
+	c.waitIn(".tap li", "rejected", "from shop"+shown+"@A", "to billing@B", "id ulong:7", "reply to answers", "app:no-stock", shown+"longlong",
+		"durable no", "group north", `properties {"shop": "7"}`)
 	send(replies, "sorry", amqp.MessageProperties{CorrelationID: "7"})
 	c.waitIn(".tap li:first-child", "reply", "address answers", "correlation id 7", "accepted", "sorry")
 	c.waitFor("no markup", `!document.querySelector("img")`)
@@ -89,6 +90,9 @@ func TestConsoleTap(t *testing.T) {
 	c.click("Start tap")
 	c.waitIn(".tap", "Router B is not tapped", "Tapping at 1 of 2 routers")
 	c.checkTabs()
+	n.Start("B")
+	c.waitIn(".tap", "Tapping at 2 of 2 routers")
+	c.waitFor("no warning about B", `!document.querySelector(".tap").textContent.includes("not tapped")`)
 	if err := chromedp.Do(c.ctx, chromedp.Navigate("about:blank")); err != nil {
 		t.Fatal(err)
 	}

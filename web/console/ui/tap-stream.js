@@ -12,10 +12,11 @@ const MAX_GAPS = 5;
  * @typedef {{router: string, container: string, user: string | null, host: string | null}} Peer
  * @typedef {{time: string, kind: string, address: string, sender: Peer | null, consumers: Peer[], via: string[], messageId: string | null,
  *   correlationId: string | null, replyTo: string | null, subject: string | null, outcome: string, error: string | null,
- *   tookMicroseconds: number, body: string | null}} Line as in qdstat --tap --json
+ *   ttlMilliseconds: number | null, groupId: string | null, durable: boolean, properties: string | null, tookMicroseconds: number,
+ *   body: string | null}} Line as in qdstat --tap --json
  * @typedef {{replies: boolean, bodies: boolean, outcomes: string[]}} Options
- * @typedef {{tapped: number, untapped: {router: string, reason: string}[]}} Start the first object of the response
- * @typedef {{lines: Line[], skipped: number, gaps: string[]}} Update each later object
+ * @typedef {{tapped: number, untapped: {router: string, reason: string}[]}} Start the first object of the response, and one after each change
+ * @typedef {{lines: Line[], skipped: number, gaps: string[]}} Update each other object
  */
 
 /**

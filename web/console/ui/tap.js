@@ -64,7 +64,7 @@ function Choices({ tap: { options, setOptions, running } }) {
   }
   return html`<fieldset disabled=${running} aria-label="Options">
       ${box("replies", "Follow replies", options.replies, () => setOptions({ ...options, replies: !options.replies }))}
-      ${box("bodies", "Show the start of each body", options.bodies, () => setOptions({ ...options, bodies: !options.bodies }))}</fieldset>
+      ${box("bodies", "Show properties and the start of each body", options.bodies, () => setOptions({ ...options, bodies: !options.bodies }))}</fieldset>
     <fieldset disabled=${running} aria-label="Only these outcomes"><span class="quiet">Only these outcomes:</span>${Object.keys(OUTCOMES).map(outcomeBox)}</fieldset>`;
 }
 
@@ -99,7 +99,8 @@ function Entry({ line, address }) {
       <${Status} state=${OUTCOMES[line.outcome] ?? "busy"}>${line.outcome}<//><span class="quiet">${(line.tookMicroseconds / 1000).toFixed(1)} ms</span>
       ${line.address !== address && field("address", line.address)}${field("from", line.sender ? nameOf(line.sender) : "–")}${field("to", destinationOf(line))}</p>
     <p>${field("id", line.messageId ?? "–")}${field("correlation id", line.correlationId ?? "–")}${field("reply to", line.replyTo ?? "–")}
-      ${field("subject", line.subject)}${field("error", line.error)}</p>
+      ${field("durable", line.durable ? "yes" : "no")}${field("time to live", line.ttlMilliseconds == null ? null : `${count(line.ttlMilliseconds)} ms`)}
+      ${field("group", line.groupId)}${field("subject", line.subject)}${field("error", line.error)}${field("properties", line.properties)}</p>
     ${line.body != null && html`<pre>${line.body}</pre>`}
   </li>`;
 }
