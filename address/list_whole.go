@@ -38,41 +38,45 @@ func (l *List) Narrowed(to string) (_ *List, ok bool) {
 
 // Missing returns the items that the list lacks to allow a user the addresses that a pattern matches,
 // or nil. A pattern matches its words with a dot or a slash between them, whereas a list of addresses
-// compares bytes. The list must allow the pattern's leading words in one spelling, and whatever may
-// follow them. In a list of patterns, one item must suffice.
+// compares bytes. The list must allow the words before the first "#" in one spelling, and whatever
+// may follow them.
 func (l *List) Missing(p Pattern, user string) (items []string) {
 	words := p.normalTokens()
-	switch {
-	case l.HasAll():
+	if l.HasAll() {
 		return nil
-	case l != nil && l.patterns:
-		if l.hasPattern(words, user) {
-			return nil
+	}
+	head := slices.Clone(words)
+	if i := slices.Index(words, "#"); i >= 0 {
+		head = head[:i]
+	}
+	for i, word := range head {
+		if word == "*" {
+			head[i] = AnyWord
 		}
-		return []string{strings.Join(words, ".")}
-	case len(words) == 0 || isWildcard(words[0]):
-		return []string{"*"}
 	}
-	fixed := slices.IndexFunc(words, isWildcard)
-	if fixed < 0 {
-		fixed = len(words)
-	}
-	for _, start := range spellings(words[:fixed]) {
+	items = []string{"*"}
+	for i, start := range spellings(head) {
 		var lacking []string
-		if mayEnd := fixed == len(words) || slices.Equal(words[fixed:], []string{"#"}); mayEnd && !l.Has(start, user) {
+		if mayEnd := len(words) <= len(head)+1; mayEnd && !l.Has(start, user) {
 			lacking = append(lacking, start)
 		}
 		for _, next := range []string{start + ".", start + "/"} {
-			if fixed < len(words) && !l.HasAllAfter(next, user) {
+			if len(head) < len(words) && !l.HasAllAfter(next, user) {
 				lacking = append(lacking, next+"*")
 			}
 		}
 		if lacking == nil {
 			return nil
 		}
-		if items == nil || len(lacking) < len(items) {
+		if i == 0 || len(lacking) < len(items) {
 			items = lacking
 		}
+	}
+	if l != nil && l.patterns {
+		return []string{strings.Join(words, ".")}
+	}
+	if before, _, hasWildcard := strings.Cut(items[0], AnyWord); hasWildcard {
+		return []string{before + "*"}
 	}
 	return items
 }
@@ -82,20 +86,11 @@ const maxHostWords = 8
 
 // spellings returns words joined by slashes, by dots, and as a host name with dots that a path follows.
 func spellings(words []string) (all []string) {
+	if len(words) == 0 {
+		return nil
+	}
 	for host := 1; host < min(len(words), maxHostWords+1); host++ {
 		all = append(all, strings.Join(words[:host], ".")+"/"+strings.Join(words[host:], "/"))
 	}
 	return append(all, strings.Join(words, "."))
-}
-
-// hasPattern reports whether an item of a list of patterns matches every address that the words of
-// another pattern match. An item with a user's name of several words does not, because it allows
-// only that spelling of the name.
-func (l *List) hasPattern(words []string, user string) bool {
-	text := strings.Join(words, ".")
-	if len(words) == 1 && !isWildcard(text) {
-		return l.Has(text, user)
-	}
-	exact, ok := l.Covers(Pattern(text), user)
-	return ok && !strings.ContainsAny(text[:exact], separators)
 }

@@ -209,7 +209,7 @@ const (
 	maxSelectorShown      = 256 // bytes
 )
 
-// SelectiveConsumers returns those of the list's only queue, up to maxSelectiveConsumers.
+// SelectiveConsumers returns up to maxSelectiveConsumers such consumers of a queue. The list must have only that queue.
 func (l List) SelectiveConsumers() (list []SelectiveConsumer) {
 	k := l.broker.lock()
 	defer k.unlock()

@@ -103,6 +103,9 @@ func withDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
 // capabilities and properties, but not the fields that each hop sets for itself (RT L10).
 func onwardAttach(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	name := a.Name
+	if q.Broker != "" { // the destination may be a site that must not learn the queue's name
+		name = queuelink.WithoutForwardingQueue(name)
+	}
 	if !q.InterRouter {
 		name += "@" + q.Container
 	}

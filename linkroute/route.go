@@ -489,7 +489,8 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 		next = withAddress(next, sp.toExternal)
 	}
 	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: replyBuilder(q, w, sp, c != nil),
-		NamesByClient: sp.namingByClient > 0}
+		NamesByClient: sp.namingByClient > 0, Matched: full,
+		IsPeersOwn: c != nil && slices.ContainsFunc(s.byConn[c.Number()], func(lr *linkRoute) bool { return lr.target == sp })}
 }
 
 // needsLookup reports whether an edge router should ask its interior router about an address, which

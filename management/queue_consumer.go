@@ -73,7 +73,7 @@ var clientFilters = map[string]func(value any, space string) any{
 	queueProblems: hideForeignClients, "blockedReason": hideForeignBlocker,
 }
 
-// A tenantConsumers is a view of a table in which those are as the tenant with that address space may see them.
+// A tenantConsumers is a view of a table whose attributes that name clients are as the tenant with that address space may see them.
 type tenantConsumers struct {
 	table
 	space string

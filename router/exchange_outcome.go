@@ -125,7 +125,7 @@ func (o *hopOutcomes) outcome() amqp.Raw {
 	}
 	switch {
 	case !delivered:
-		return amqp.StateReleased
+		return queuelink.ReleasedWithoutRoute
 	case failed: // "released" would promise that sending the message again causes no duplicate
 		return stateModifiedFailed
 	}

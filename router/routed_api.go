@@ -69,6 +69,9 @@ type RoutedLink struct {
 	Conn   *Conn
 	Router string
 
+	Matched    string // the full name that the route has matched; "" = the link's address
+	IsPeersOwn bool   // the peer on Conn has created the route itself
+
 	// Attach has the name, termini, capabilities and properties of the link to attach towards the
 	// destination.
 	Attach *amqp.Attach

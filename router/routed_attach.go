@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"strings"
 
 	"qdrouter/address"
@@ -115,16 +116,15 @@ func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, sa
 	near := q.Attach
 	q.Attach = nil
 	q.Uplink = nil
-	if d != nil && d.Conn != nil && d.Conn.choosesItsRoutes() && !d.Conn.principal().MayServeRoute(a, name) {
-		catalogConn{d.Conn}.NoteFailure(LinkRefused, "the peer's link route is ignored for an address that its policy does not allow", name.String())
+	if d == nil || d.Conn == nil {
+		return d, near
+	}
+	who, matched := d.Conn.principal(), cmp.Or(d.Matched, name.String())
+	if (d.IsPeersOwn || who.Trust.IsConfined()) && !who.MayServeRoute(matched, a.Role == amqp.RoleSender || a.Source == nil) {
+		catalogConn{d.Conn}.NoteFailure(LinkRefused, "the peer's link route is ignored for an address that its policy does not allow", matched)
 		return nil, a
 	}
 	return d, near
-}
-
-// choosesItsRoutes reports whether every link route to the peer is one that the peer has created itself.
-func (c *Conn) choosesItsRoutes() bool {
-	return (c.opts.Role == RoleNormal && !c.Embedded()) || c.principal().Trust.IsConfined()
 }
 
 // destinationOf returns the connection on which to attach the onward link of a link route, or the

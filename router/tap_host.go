@@ -59,24 +59,27 @@ func (cr *connReader) tapMessage(m *message, legs []leg) {
 				l := tap.Line{Address: tap.Cut(name), IsReply: isReply}
 				tenant := describeEnds(&l)
 				l.Describe(m.payload, !m.incomplete, t.Bodies)
-				if _, replyTo, err := tenant.Parse(l.ReplyTo); err == nil && !isReply {
+				if _, replyTo, err := tenant.Parse(l.ReplyTo); err == nil && !isReply && l.Forwarder == "" { // only a client shows the address space
 					t.Follow(replyTo.String())
 				}
 				lines = append(lines, tapLine{t, l})
 			}
 		}
 	}
-	if cr.Embedded() {
-		add(queuelink.ForwardingQueue(m.in.amqp.Name), func(l *tap.Line) address.Space {
-			l.FromQueue, l.Copies, l.Forwarder = true, 1, cr.r.opts.ID
+	addForwarded := func(name, forwarder string, leaves bool) {
+		add(name, func(l *tap.Line) address.Space {
+			l.FromQueue, l.ToQueue, l.Copies, l.Forwarder = leaves, !leaves, 1, tap.Cut(forwarder)
 			return ""
 		})
 	}
+	if source := queuelink.ForwardingQueue(m.in.amqp.Name); source != "" && cr.Embedded() {
+		addForwarded(source, cr.r.opts.ID, true)
+		if m.in.isRouted() { // the target's broker is external, and its router cannot tell who sends
+			addForwarded(m.in.target, cr.r.opts.ID, false)
+		}
+	}
 	if m.via != nil && m.via.forwarder != "" {
-		add(m.via.queue, func(l *tap.Line) address.Space {
-			l.ToQueue, l.Copies, l.Forwarder = true, 1, tap.Cut(m.via.forwarder)
-			return ""
-		})
+		addForwarded(m.via.queue, m.via.forwarder, false)
 	}
 	add(cr.tappedName(m, legs), func(l *tap.Line) address.Space { return cr.describeClients(l, m, legs) })
 	if lines == nil {

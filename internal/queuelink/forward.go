@@ -34,8 +34,16 @@ func ParseForward(properties amqp.Raw) (origin uint64, ok bool) {
 const forwardLinkPrefix = "qdforward."
 
 // ForwardLinkName returns the name of a link on which a queue forwards its messages. unique must
-// contain no slash. Only the queue's own router sees that name, so a target does not learn the queue's.
+// contain no slash. Only the queue's own router sees that name.
 func ForwardLinkName(unique, queue string) string { return forwardLinkPrefix + unique + "/" + queue }
+
+// WithoutForwardingQueue returns a link's name without the queue of [ForwardLinkName], for a link route to pass on.
+func WithoutForwardingQueue(linkName string) string {
+	if strings.HasPrefix(linkName, forwardLinkPrefix) {
+		linkName, _, _ = strings.Cut(linkName, "/")
+	}
+	return linkName
+}
 
 // ForwardingQueue returns the queue in a result of [ForwardLinkName], or "" for any other name.
 func ForwardingQueue(linkName string) (queue string) {

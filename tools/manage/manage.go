@@ -41,7 +41,7 @@ type Options struct {
 	Named, Identified    bool // whether --name and --identity were given, even if empty
 	Indent               int  // of the JSON printed; -1 for one line
 	Stdin                bool
-	Network              bool   // the user has stated the default, that a query lists the other routers' queues too
+	Network              bool   // a query of queues, topics or subscriptions names the router of each
 	Directed             bool   // the agent's address selects a router
 	Body, Properties     string // JSON or plain text; "" for none
 }

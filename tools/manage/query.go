@@ -34,13 +34,15 @@ func (t *Task) query(ctx context.Context, agent *client.Agent, notes io.Writer) 
 			return nil, err
 		}
 	}
-	entities := appendEntities([]any{}, table, others.Self)
+	// The key is no attribute, so it would keep create and update from reading the named attributes back.
+	namesRouter := t.opts.Network || len(t.args) == 0 || slices.Contains(t.args, "router")
+	entities := appendEntities([]any{}, table, others.Self, namesRouter)
 	reported := slices.Clone(table.Names)
 	if t.isOfBroker() { // router is a valid column, unless -r or -d selects one
 		reported = append(reported, "router")
 	}
 	for _, other := range others.Tables {
-		entities = appendEntities(entities, other.Table, other.Router)
+		entities = appendEntities(entities, other.Table, other.Router, namesRouter)
 		reported = append(reported, other.Table.Names...)
 	}
 	warn(notes, t.unknownColumns(reported)...)
@@ -53,8 +55,8 @@ func (t *Task) query(ctx context.Context, agent *client.Agent, notes io.Writer) 
 	return t.formatJSON(entities, nil)
 }
 
-// appendEntities appends the rows of a table as maps without their null attributes, and with the key router unless that is "".
-func appendEntities(entities []any, table *client.Table, router string) []any {
+// appendEntities appends the rows of a table as maps without their null attributes, and with namesRouter adds the key router.
+func appendEntities(entities []any, table *client.Table, router string, namesRouter bool) []any {
 	for row := range table.All() {
 		entity := make(client.Map, 0, len(row))
 		for j, value := range row {
@@ -62,7 +64,7 @@ func appendEntities(entities []any, table *client.Table, router string) []any {
 				entity = entity.With(table.Names[j], value)
 			}
 		}
-		if router != "" {
+		if namesRouter && router != "" {
 			entity = entity.With("router", router)
 		}
 		entities = append(entities, entity)

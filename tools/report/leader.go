@@ -92,3 +92,21 @@ func (p *routerView) printLeader(broker row, report string) error {
 	}
 	return nil
 }
+
+// turnToLeader makes p query the router of the leader, if the router's only broker follows one that -r reaches.
+func (p *routerView) turnToLeader(open Open) error {
+	brokers, err := p.queryIfAllowed("broker", "name", "state")
+	if err != nil || brokers.Len() != 1 || brokers.first().text("state") != "following" {
+		return err
+	}
+	leader, routed, err := p.leaderOf(brokers.first().text("name"))
+	if err != nil || !routed {
+		return err
+	}
+	agent, err := open(p.ctx, "_topo/0/"+leader+"/$management")
+	if err != nil {
+		return fmt.Errorf("the leader's router %s cannot be queried; select this router with -r for its own view: %w", leader, err)
+	}
+	p.agent = agent
+	return nil
+}

@@ -121,7 +121,15 @@ func (p *routerView) printBrokerTable(frame bool, title string, found *rows, sho
 	for _, note := range others.Missing {
 		fmt.Fprintln(p.out, p.safeLine(note))
 	}
-	if len(more) > 0 {
+	namesRouter := len(more) > 0
+	if !namesRouter && p.network && brokers.Len() > 0 { // a cluster's leader shows the same columns as its followers
+		clusters, err := p.queryIfAllowed("brokerCluster", "name")
+		if err != nil {
+			return err
+		}
+		namesRouter = clusters.Len() > 0
+	}
+	if namesRouter {
 		shown = append(shown, column{head: "router", cell: func(r row) string { return cmp.Or(r.rows.router, others.Self) }})
 	}
 	switch {

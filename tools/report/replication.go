@@ -44,6 +44,7 @@ func (p *routerView) printReplication(frame bool) error {
 	return nil
 }
 
+// isReplicated reports whether a queue is replicated to or from another site.
 func isReplicated(queue row) bool {
 	return queue.text("site") != "log" && (queue.text("site") != "live" || queue.number("generateQueueEvents") != 0)
 }

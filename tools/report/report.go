@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"qdrouter/management/client"
@@ -25,6 +26,7 @@ type Report struct {
 
 	show     func(p *routerView, frame bool) error
 	sections []section // keys of the JSON document
+	ofLeader bool      // a cluster's follower lacks the entities, so its leader is asked unless the user has selected a router
 }
 
 // Reports lists the reports in the order of the help text; the first is the
@@ -58,7 +60,7 @@ var Reports = []Report{
 		sections: []section{subscriptionsSection, nullIfRefused(brokersSection), unlistedSection}},
 	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*routerView).printCluster,
 		sections: []section{clustersSection, membersSection}},
-	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*routerView).printReplication,
+	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*routerView).printReplication, ofLeader: true,
 		sections: []section{sourcesSection, bridgesSection, replicatedSection}},
 	{Name: "vhosts", Usage: "show vhosts", show: (*routerView).printVhosts,
 		sections: []section{vhostsSection}},
@@ -103,6 +105,21 @@ type Options struct {
 // Open returns the agent at an address.
 type Open func(ctx context.Context, address string) (*client.Agent, error)
 
+// reusing returns an Open that opens each agent only once, for a report that repeats. A router logs each attach and detach.
+func (open Open) reusing() Open {
+	var agents sync.Map
+	return func(ctx context.Context, address string) (*client.Agent, error) {
+		if agent, isOpen := agents.Load(address); isOpen {
+			return agent.(*client.Agent), nil
+		}
+		agent, err := open(ctx, address)
+		if err == nil {
+			agents.Store(address, agent)
+		}
+		return agent, err
+	}
+}
+
 // Run writes a report about the router whose agent is at address.
 func (r Report) Run(ctx context.Context, open Open, address string, opts Options, out io.Writer) error {
 	return r.run(ctx, open, address, opts, nil, out)
@@ -120,6 +137,11 @@ func (r Report) run(ctx context.Context, open Open, address string, opts Options
 	}
 	opts.Compact = opts.Compact || r.Added
 	p := &routerView{ctx: ctx, agent: agent, opts: opts, rates: rates, out: out, network: !opts.AllRouters && !selectsRouter(address)}
+	if r.ofLeader && p.network {
+		if err := p.turnToLeader(open); err != nil {
+			return err
+		}
+	}
 	if !opts.AllRouters || len(nodes) < 2 {
 		nodes = nil
 	}

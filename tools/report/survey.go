@@ -154,8 +154,11 @@ func (s *survey) startingRouter(ctx context.Context, open Open, address string) 
 		if err == nil {
 			return beyond.routers[0], nil
 		}
-		s.unreachable = append(s.unreachable, unreachableRouter{
-			id: c.text("container"), reason: "it does not allow this user or edge router to query it or the routers behind it", forbidden: compare.IsForbidden(err)})
+		hub := silentRouter(c.text("container"), err)
+		if client.Class(err) != "Timeout" {
+			hub.reason, hub.forbidden = "it does not allow this user or edge router to query it or the routers behind it", compare.IsForbidden(err)
+		}
+		s.unreachable = append(s.unreachable, hub)
 	}
 	return here, nil
 }

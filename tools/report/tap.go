@@ -28,7 +28,7 @@ type TapRequest struct {
 // Tap prints a line for each delivery of an address in the whole network, until ctx ends or it has
 // printed req.Count lines (MG 4.15). It fails if no router can be tapped.
 func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Options, s Screen) error {
-	f, coverage, err := feed.Open(ctx, &tapNetwork{open: open, agent: agent, opts: opts}, req.Selection)
+	f, coverage, err := feed.Open(ctx, &tapNetwork{open: open, search: open.reusing(), agent: agent, opts: opts}, req.Selection)
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 	fmt.Fprintln(req.Notes, coverageText(req.Address, coverage), "A line appears when its message is settled.")
 	ticker := time.NewTicker(f.Interval())
 	defer ticker.Stop()
-	for printed := 0; ; {
+	for printed, isBlind := 0, false; ; {
 		next := f.Next
 		select {
 		case <-ctx.Done():
@@ -64,6 +64,10 @@ func Tap(ctx context.Context, open Open, agent string, req TapRequest, opts Opti
 		if err := disconnection(u); err != nil && ctx.Err() == nil {
 			return err
 		}
+		if u.Err != nil && !isBlind && ctx.Err() == nil {
+			fmt.Fprintln(req.Notes, escapeInvisible(fmt.Sprintf("The routers cannot be listed now, so none that joins or returns is tapped: %v.", u.Err)))
+		}
+		isBlind = u.Err != nil
 		for _, g := range u.Gaps {
 			fmt.Fprintln(req.Notes, escapeInvisible(g.String()))
 		}

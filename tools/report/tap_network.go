@@ -12,9 +12,10 @@ import (
 
 // A tapNetwork is the [feed.Network] of --tap.
 type tapNetwork struct {
-	open  Open
-	agent string // the address of the agent that the user has selected or connected to
-	opts  Options
+	open   Open
+	search Open   // keeps its agents from one search to the next
+	agent  string // the address of the agent that the user has selected or connected to
+	opts   Options
 
 	// final is the list of a user who may not query the other routers. Each further search would add refusals to their logs.
 	final     map[string]error
@@ -25,11 +26,10 @@ func (n *tapNetwork) Routers(ctx context.Context) (map[string]error, error) {
 	if n.final != nil {
 		return n.final, nil
 	}
-	s, err := newInteriorSurvey(ctx, n.open, n.agent, n.opts)
+	s, err := newInteriorSurvey(ctx, n.search, n.agent, n.opts)
 	if err != nil {
 		return nil, err
 	}
-	defer s.close()
 	routers := map[string]error{}
 	list := func(id, address string) {
 		if id == s.first.router {

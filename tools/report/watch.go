@@ -5,8 +5,6 @@ import (
 	"context"
 	"io"
 	"time"
-
-	"qdrouter/management/client"
 )
 
 // A Screen is the output of a report that refreshes.
@@ -37,17 +35,7 @@ const clearScreen = "\x1b[H\x1b[J"
 // in one piece; one that takes longer than Every delays the next. Without a terminal, reports are separated by an empty line, and
 // JSON documents are one line each.
 func (r Report) Watch(ctx context.Context, open Open, address string, opts Options, s Screen) error {
-	agents := make(map[string]*client.Agent)
-	reuse := func(ctx context.Context, address string) (*client.Agent, error) {
-		if agent := agents[address]; agent != nil {
-			return agent, nil
-		}
-		agent, err := open(ctx, address)
-		if err == nil {
-			agents[address] = agent
-		}
-		return agent, err
-	}
+	reuse := open.reusing()
 	ticks := time.NewTicker(s.Every)
 	defer ticks.Stop()
 	rates := new(rates)

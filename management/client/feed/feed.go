@@ -76,7 +76,7 @@ const (
 var (
 	ErrUnsupported = errors.New("it runs Qpid Dispatch, which has no taps")
 	ErrRestricted  = errors.New("policy restricts it, and a tap would tell it the address and your user name. To tap it, select it with qdstat --edge-router")
-	errGone        = errors.New("it has left the network")
+	errGone        = errors.New("it is no longer reachable")
 )
 
 // Open starts a feed, and returns it with the routers that it has tapped. The feed ends with ctx, but

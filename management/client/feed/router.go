@@ -57,6 +57,8 @@ func (f *Feed) follow(feed, ctx context.Context, r *router, opened func()) {
 	}
 	if isNotFound(err) && r.mayHaveTap {
 		err = errors.New("its tap has ended")
+	} else if err != nil && !isRefusal(err) {
+		err = fmt.Errorf("it does not answer: %w", err)
 	}
 	f.noteResult(ctx, r, err, false)
 	if feed.Err() != nil && agent != nil && r.mayHaveTap {

@@ -2,8 +2,6 @@ package gate
 
 import (
 	"cmp"
-	"slices"
-	"strings"
 
 	"qdrouter/address"
 	"qdrouter/internal/access"
@@ -49,27 +47,11 @@ func (t Trust) IsConfined() bool { return t.confinement != "" }
 // [directory.Source.Sponsor].
 func (t Trust) Sponsor() string { return t.sponsor }
 
-// hasTemplate reports whether the list has the names that a template's prefix matches. The prefix
-// is in normal form, which does not say how its words were separated: it is enough that the list
-// has them with dots, or with slashes.
+// hasTemplate reports whether the list has the names that a template's prefix matches, by the rule for
+// the template's link routes. The prefix is in normal form.
 func hasTemplate(list *address.List, prefix, user string) bool {
-	words := strings.Split(prefix, ".")
-	if i := slices.Index(words, "#"); i >= 0 {
-		words = words[:i]
-	}
-	if len(words) == 0 {
-		return list.HasAll()
-	}
-	for i, word := range words {
-		if word == "*" {
-			words[i] = address.AnyWord
-		}
-	}
-	return slices.ContainsFunc([]string{".", "/"}, func(separator string) bool {
-		name := strings.Join(words, separator)
-		return list.Has(name, user) && list.HasAllAfter(name+"/", user) && list.HasAllAfter(name+".", user) &&
-			(!queuelink.IsOpenPrefix(name) || list.HasAllAfter(name, user))
-	})
+	has := func(start string) bool { return list.Missing(address.Pattern(start+".#"), user) == nil }
+	return has(prefix) && (!queuelink.IsOpenPrefix(prefix) || has(prefix+address.AnyWord))
 }
 
 // hasQueue reports whether the list allows a queue or topic. For a declared subscription to a

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"qdrouter/address"
-	"qdrouter/amqp"
 	"qdrouter/internal/access"
 	"qdrouter/internal/queuelink"
 )
@@ -46,21 +45,19 @@ func (who Principal) CheckRoute(key address.Key) error {
 	return who.checkRouted(pattern, own, sends)
 }
 
-// MayServeRoute reports whether a link route that the peer has created may take a link. A pattern also
-// matches other spellings of its words, which may be the names of another site or tenant.
-func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
-	if a.Coordinator != nil {
-		name = address.NameOf(queuelink.Coordinator)
-	}
-	own, isInSpace := strings.CutPrefix(name.String(), string(who.Tenant))
-	switch {
-	case !who.hasLimitedRoutes():
-		return isInSpace || a.Coordinator != nil
-	case !isInSpace && a.Coordinator == nil && who.Role == Client:
+// MayServeRoute reports whether a link route that the peer has created may take a link to a full name.
+// A pattern also matches other spellings of its words, which may be the names of another site or
+// tenant. receives is true if the peer would get the link's messages.
+func (who Principal) MayServeRoute(name string, receives bool) bool {
+	own, isInSpace := strings.CutPrefix(name, string(who.Tenant))
+	if scope := who.Permissions().Scope; !isInSpace && who.Role == Client && scope != access.Network && scope != access.Router {
 		return false
 	}
-	list, _ := who.routedList(a.Role == amqp.RoleSender || a.Source == nil || own == queuelink.AnyTopic)
-	return list.Has(name.String(), who.User) || list.Has(own, who.User)
+	if !who.hasLimitedRoutes() {
+		return true
+	}
+	list, _ := who.routedList(receives || own == queuelink.AnyTopic)
+	return list.Has(name, who.User) || list.Has(own, who.User)
 }
 
 // hasLimitedRoutes reports whether the peer's link routes must lie within its lists of addresses.

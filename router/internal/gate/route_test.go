@@ -26,7 +26,8 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		{site(sourceList("acme/*")), in, "*/ext/#", "'*' among the sources"},
 		{site(sourceList("acme/*")), in, "globex/#", "'globex, globex.*, globex/*' among the sources"},
 		{site(sourceList("acme/*")), in, "acme/#", "'acme, acme.*' among the sources"},
-		{site(sourceList("acme/*")), in, "acme/*/q", "'acme.*' among the sources"},
+		{site(sourceList("acme/*")), in, "acme/*/q", ""},
+		{site(sourceList("acme/*")), in, "globex/*/q", "'globex/*' among the sources"},
 		{site(sourceList("acme/*")), in, "acme/eu/#", ""},
 		{site(sourceList("acme/*")), in, "acme/eu", ""},
 		{site(sourceList("acme.eu/*")), in, "acme.eu/jobs/#", ""},
@@ -47,7 +48,7 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		{site(sourcePatterns("#.orders")), in, "*/orders", ""},
 		{site(sourcePatterns("#.orders")), in, "*/orders/#", "'*.orders.#' among the sources"},
 		{site(sourcePatterns("${user}.#")), in, "shop/#", ""},
-		{withUser("a.b", site(sourcePatterns("${user}.*"))), in, "a.b.c", "'a.b.c' among the sources"},
+		{withUser("a.b", site(sourcePatterns("${user}.*"))), in, "a.b.c", ""},
 
 		{site(&Rights{Sources: all, Targets: all, Hosted: policyList("shop*")}), in, "#", "'*' among the hostedAddresses"},
 		{site(&Rights{Hosted: policyList("${user} ${user}.* ${user}/*")}), out, "shop/#", ""},

@@ -82,11 +82,11 @@ func TestTemplateOfARestrictedSiteHasItsRoutes(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		hub := Interior(t, "H", VhostPolicy)
-		site := Edge(t, "E", StoreSection(t), Section("queueTemplate", Attributes{"prefix": "site/jobs"}))
+		site := Edge(t, "E", StoreSection(t), Section("queueTemplate", Attributes{"prefix": "site/jobs"}), Section("queueTemplate", Attributes{"prefix": "site/*/logs"}))
 		site.ConnectTo(hub.Group("sites", "edge", BothLists("s", "site/*")))
 		Start(hub, site)
 		time.Sleep(time.Minute)
-		if got := fmt.Sprint(hub.Query(t, "router.address", "name")); !strings.Contains(got, "Csite/jobs") {
+		if got := fmt.Sprint(hub.Query(t, "router.address", "name")); !strings.Contains(got, "Csite/jobs") || !strings.Contains(got, "/logs") {
 			t.Errorf("the hub has the addresses %s, and the site the problems %v", got, site.Problems())
 		}
 	})
@@ -95,15 +95,22 @@ func TestTemplateOfARestrictedSiteHasItsRoutes(t *testing.T) {
 // EDGE 4.7: the pattern acme/# also matches the names of the tenant acme.eu.
 func TestTenantsLinkRouteTakesNoOtherTenant(t *testing.T) {
 	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		hub := Interior(t, "H", VhostPolicy, RouterVhost("acme", AnyAddress), RouterVhost("acme.eu", AnyAddress), StoreSection(t), QueueSection("acme.eu/orders"))
-		own, other := hub.Listen(Attributes{"multiTenant": "yes", "policyVhost": "acme"}), hub.Listen(Attributes{"multiTenant": "yes", "policyVhost": "acme.eu"})
-		Start(hub)
-		agent := TenantsAgent(t, DialAs(t, own, "app").Session())
-		if _, err := agent.Create("router.connection.linkRoute", "r", Attributes{"pattern": "acme/#", "direction": "in"}); err != nil {
-			t.Fatal(err)
-		}
-		DialAs(t, other, "producer").Session().Sender(Named, "orders").Put(Text("m"))
-		hub.ExpectQueued("acme.eu/orders", "m")
-	})
+	for _, role := range []string{"normal", "route-container"} {
+		Simulated(t, role, func(t *Simulation) {
+			hub := Interior(t, "H", VhostPolicy, RouterVhost("acme", AnyAddress), RouterVhost("acme.eu", AnyAddress), StoreSection(t), QueueSection("acme.eu/orders"))
+			own := hub.Listen(Attributes{"role": role, "multiTenant": "yes", "policyVhost": "acme"})
+			other := hub.Listen(Attributes{"multiTenant": "yes", "policyVhost": "acme.eu"})
+			Start(hub)
+			c := DialAs(t, own, "app")
+			c.AnswersBegin = true
+			if _, err := TenantsAgent(t, c.Session()).Create("router.connection.linkRoute", "r", Attributes{"pattern": "acme/#", "direction": "in"}); err != nil {
+				t.Fatal(err)
+			}
+			s := DialAs(t, other, "producer").Session()
+			txn := s.Controller().Declare()
+			txn.Post(s.Sender(Named, "orders"), Text("m"))
+			txn.Commit()
+			hub.ExpectQueued("acme.eu/orders", "m")
+		})
+	}
 }

@@ -354,11 +354,14 @@ func TestToolsListTheNetworksQueues(t *testing.T) {
 		awaitTool(r, "qdstat --queues", both)
 		awaitTool(r, "qdstat --topics", `\n +news +broker `)
 		for name, host := range map[string]string{"local": "E", "orders": leader.ID} {
-			awaitTool(r, "qdmanage query --type queue name --indent -1", fmt.Sprintf(`\{"name": %q, "router": %q\}`, name, host))
+			awaitTool(r, "qdmanage query --type queue name --indent -1", fmt.Sprintf(`\{"name": %q\}`, name))
+			awaitTool(r, "qdmanage query --type queue name router --indent -1", fmt.Sprintf(`\{"name": %q, "router": %q\}`, name, host))
 			awaitTool(r, "qdstat --queues --json", fmt.Sprintf(`(?s)"name": %q,.*"router": %q`, name, host))
 			awaitTool(r, "qdstat --queues --csv", fmt.Sprintf(`(?m)^"%s",.*,"%s",`, name, host))
 		}
 	}
+	awaitTool(follower, "qdstat --replication --json", `"id": "`+leader.ID+`"`)
+	awaitTool(leader, "qdstat --topics", `\n +news +broker .* `+leader.ID+` *\n`)
 	awaitTool(leader, "qdmanage query --type queue name --network --indent -1", `\{"name": "local", "router": "E"\}`)
 	awaitTool(follower, "qdmanage query --type queue name --indent -1 -r "+leader.ID, `^\[\{"name": "orders"\}\]\n$`)
 	awaitTool(follower, "qdmanage create --type queue --name invoices", `"durable": true`)

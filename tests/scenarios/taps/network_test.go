@@ -1,12 +1,14 @@
 package taps
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"qdrouter/internal/tap"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -85,6 +87,41 @@ func TestRestrictedSiteThatJoinsIsNotTapped(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if taps := site.Query(t, "tap", "address"); len(taps) > 0 || !strings.Contains(run.Notes(), "Router E is not tapped: policy restricts it") {
 			t.Errorf("the site has the taps %v, and the notes are %q", taps, run.Notes())
+		}
+	})
+}
+
+func TestIdleTapLeavesNoTrace(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H")
+		Start(hub, Interior(t, "I").Join(hub), Edge(t, "E").Join(hub))
+		time.Sleep(10 * time.Second)
+		t.Tap(hub.Clients, tap.Selection{Address: "a"}, TapOptions{})
+		before := len(hub.Process.(*SimProcess).Log())
+		time.Sleep(time.Minute)
+		if added := hub.Process.(*SimProcess).Log()[before:]; len(added) > 0 {
+			t.Errorf("the router has logged %v", added)
+		}
+	})
+}
+
+func TestForwardingOverALinkRoute(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		route := Attributes{"prefix": "site/in", "direction": "in"}
+		hub, port := RestrictingHub(t, ForwardingQueue("payroll", "site/in", nil), Section("linkRoute", route))
+		route["connection"] = "X"
+		site := Edge(t, "E", BrokerConnector("X", t.ExternalBroker(standin.Options{Name: "X"}).Port, nil), Section("linkRoute", route))
+		site.ConnectTo(port)
+		Start(hub, site)
+		time.Sleep(15 * time.Second)
+		run := t.Tap(hub.Clients, tap.Selection{Address: "site/in"}, TapOptions{})
+		hub.Publish("payroll", "1")
+		time.Sleep(5 * time.Second)
+		run.Expect(`enqueue  site/in  from=\(forwardTo\)@H .* accepted`)
+		if links := fmt.Sprint(site.Query(t, "router.link", "linkName")); !strings.Contains(links, "qdforward") || strings.Contains(links, "payroll") {
+			t.Errorf("the site has the links %s, want the forwarder's without its queue", links)
 		}
 	})
 }
