@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"strings"
 
 	"qdrouter/address"
@@ -115,6 +116,14 @@ func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, sa
 	near := q.Attach
 	q.Attach = nil
 	q.Uplink = nil
+	if d == nil || d.Conn == nil {
+		return d, near
+	}
+	who, matched := d.Conn.principal(), cmp.Or(d.Matched, name.String())
+	if (d.IsPeersOwn || who.Trust.IsConfined()) && !who.MayServeRoute(matched, a.Role == amqp.RoleSender || a.Source == nil) {
+		catalogConn{d.Conn}.NoteFailure(LinkRefused, "the peer's link route is ignored for an address that its policy does not allow", matched)
+		return nil, a
+	}
 	return d, near
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/Azure/go-amqp"
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
@@ -33,7 +34,8 @@ func (c *console) openMessage(text string) {
 	c.waitFor("the message "+text, fmt.Sprintf(`(m => m && (m.open = true))([...document.querySelectorAll(".message")].find(m => m.innerText.includes(%q)))`, text))
 }
 
-// checkFits checks that the open page needs no sideways scrolling on a phone or a laptop.
+// checkFits checks that the open page needs no sideways scrolling on a phone or a laptop. The table of the Configure page may
+// scroll, because its columns depend on the entities.
 func (c *console) checkFits() {
 	c.t.Helper()
 	for _, width := range []int64{390, 1280} {
@@ -41,7 +43,8 @@ func (c *console) checkFits() {
 			c.t.Fatal(err)
 		}
 		c.waitFor(fmt.Sprint("a page that fits ", width, " pixels"),
-			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(".scroll, thead tr")].every(e => e.scrollWidth <= e.clientWidth)`, width))
+			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(":is(.scroll, thead tr):not(.configure *)")].every(e => e.scrollWidth <= e.clientWidth)`, width))
+		c.saveScreenshot(width)
 	}
 }
 
@@ -121,7 +124,7 @@ func TestConsoleQueuePage(t *testing.T) {
 	} {
 		c.fill(name, value)
 	}
-	c.waitFor("the check boxes", `[...document.querySelectorAll(".publish [type=checkbox]")].map(box => box.checked = true).length == 2`)
+	c.waitFor("the check boxes", `[...document.querySelectorAll(".publish [type=checkbox]")].map(box => box.checked || box.click()).length == 2`)
 	c.click("Publish message")
 	c.waitText(`the value "many" of the application property "litres" is not a valid long`)
 	c.fill("propertyValue", "9007199254740993")
@@ -158,7 +161,7 @@ func TestConsoleQueuePage(t *testing.T) {
 
 	n.Stop("B")
 	c.waitText("Router B is unreachable")
-	c.waitFor("no actions on a lost queue", `!document.querySelector("aside .actions")`)
+	c.waitFor("no actions on a lost queue", `!document.querySelector("aside .actions :enabled")`)
 	c.open("network?router=B")
 	c.waitIn("aside", "Router B is lost", "jobs")
 	c.waitLost("B")
@@ -202,6 +205,11 @@ queue {
 	c.fill("to", "acme/archive")
 	c.confirm("Move messages")
 	c.waitText("Moved 1 message")
+	c.open("queues")
+	c.push("New queue")
+	c.waitIn("aside", "must start with acme/")
+	c.typeInto("name", "returns", kb.Enter)
+	c.waitRow("acme/returns", "idle")
 	c.open("clusters")
 	c.waitText("only the router's operator can see them")
 	view, err := chromedp.Run(c.ctx, chromedp.Evaluate[string](`fetch("api/network").then(r => r.text())`, chromedp.EvalAwaitPromise))

@@ -2,6 +2,7 @@
 
 import { html } from "htm/preact";
 import * as api from "./api.js";
+import { Few } from "./fold.js";
 import { placeOf, plural } from "./model.js";
 import { Action, consentOf, usePolled } from "./widgets.js";
 
@@ -13,17 +14,14 @@ import { Action, consentOf, usePolled } from "./widgets.js";
 /** The most names that one sentence lists. */
 const MAX_NAMES = 5;
 
-/** @param {{name: string}[]} entities */
-const namesOf = (entities) => entities.slice(0, MAX_NAMES).map((e) => e.name).join(", ") + (entities.length > MAX_NAMES ? ` and ${entities.length - MAX_NAMES} more` : "");
-
 /**
  * Returns the queues and topics of the target's broker, with their settings. Subscriptions have those of their topics.
  * @param {Target} target
- * @returns {Promise<{name: string, deadLetterAddress?: string, expiryAddress?: string}[]>}
+ * @returns {Promise<{entities: {name: string, deadLetterAddress?: string, expiryAddress?: string}[], isCutShort: boolean}>}
  */
 async function neighboursOf({ router, broker }) {
   const lists = await Promise.all(["queue", "topic"].map((type) => api.manage({ router, type, operation: "QUERY" })));
-  return lists.flat().filter((e) => e.broker === broker && !e.topic);
+  return { entities: lists.flat().filter((e) => e.broker === broker && !e.topic), isCutShort: lists.some((list) => list.length === api.MAX_ROWS) };
 }
 
 /** @param {{target: Target, network: Network}} props */
@@ -37,21 +35,22 @@ function Dependents({ target, network }) {
   /** @type {[string, {name: string}[]][]} */
   const users = [
     ["Its subscriptions are deleted too", subscriptions],
-    ["It takes the dead letters of", (neighbours ?? []).filter((e) => names.has(e.deadLetterAddress ?? ""))],
-    ["It takes the expired messages of", (neighbours ?? []).filter((e) => names.has(e.expiryAddress ?? ""))],
+    ["It takes the dead letters of", (neighbours?.entities ?? []).filter((e) => names.has(e.deadLetterAddress ?? ""))],
+    ["It takes the expired messages of", (neighbours?.entities ?? []).filter((e) => names.has(e.expiryAddress ?? ""))],
     ["It takes the forwarded messages of", network.queues.filter((q) => names.has(q.forwardTo ?? ""))],
   ];
   return html`
     ${consumers > 0 && html`<p>It has ${plural(consumers, "consumer")}, which will be detached.</p>`}
-    ${users.map(([text, entities]) => entities.length > 0 && html`<p>${text}: <b>${namesOf(entities)}</b>.</p>`)}
+    ${users.map(([text, entities]) => entities.length > 0 && html`<p>${text}: <b><${Few} id=${text} items=${entities.map((e) => e.name)} most=${MAX_NAMES} /></b>.</p>`)}
+    ${neighbours?.isCutShort && html`<p>It may take the dead letters of other queues: only the first ${api.MAX_ROWS} were checked.</p>`}
     ${error && html`<p>Cannot tell whether it takes dead letters: ${error}</p>`}`;
 }
 
 /**
  * The router refuses to delete messages, so its count is what the user is asked about.
- * @param {{target: Target, network: Network, done: () => void, children?: ComponentChildren}} props children name the target, if its name is not enough
+ * @param {{target: Target, network: Network, done: () => void, disabled?: boolean, children?: ComponentChildren}} props children name the target, if its name is not enough
  */
-export function DeleteAction({ target, network, done, children }) {
+export function DeleteAction({ target, network, done, disabled, children }) {
   const { type, name, router, broker } = target;
   /** @param {FormData} form */
   async function remove(form) {
@@ -59,7 +58,7 @@ export function DeleteAction({ target, network, done, children }) {
     await api.manage({ router, type, identity: `${broker}/${name}`, operation: "DELETE", attributes });
     done();
   }
-  return html`<${Action} label="Delete" confirm=${`Delete the ${type}`} danger work=${remove}>
+  return html`<${Action} label="Delete" confirm=${`Delete the ${type}`} danger work=${remove} disabled=${disabled}>
     <p>Permanently delete ${children ?? html`${type} <b>${name}</b>`} of <b>${placeOf(target)}</b>.</p>
     <${Dependents} target=${target} network=${network} />
     <label><input type="checkbox" name="ifUnused" /> Only if it has no ${type === "topic" ? "subscriptions" : "consumers"}</label>

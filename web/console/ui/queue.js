@@ -2,22 +2,23 @@
 
 import { html } from "htm/preact";
 import { useState } from "preact/hooks";
-import * as api from "./api.js";
+import { AnonymousSenders, ClientTable, CutShort, useLinksOf } from "./address-clients.js";
 import { Browser } from "./browse.js";
 import { count, duration, octets } from "./format.js";
 import { queueHealth, readyOf } from "./health.js";
 import { HOW_TO_MANAGE } from "./labels.js";
-import { placeOf, plural, queueKey, queueRoute } from "./model.js";
-import { Chart, Facts, Table, Verdict } from "./parts.js";
+import { hashOf, placeOf, plural, queueKey, queueRoute } from "./model.js";
+import { Chart, Facts, Verdict } from "./parts.js";
 import { Disagreement } from "./problems.js";
 import { Publisher } from "./publish.js";
 import { manageQueue, QueueActions } from "./queue-actions.js";
+import { listRoute } from "./route.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
-import { MAX_LINKS } from "./traffic.js";
-import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
+import { withVisibleEnds } from "./text.js";
+import { usePolled } from "./widgets.js";
 
-/** @import { Go, Network, PageProps, Queue } from "./model.js" */
+/** @import { Network, PageProps, Queue } from "./model.js" */
 
 /**
  * The attributes of a queue that the page shows.
@@ -49,11 +50,6 @@ import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
  * @property {string | null} [lastValueKey]
  */
 
-/**
- * @typedef {{id: string, router: string, connection: string, client: string, direction: string, role: string, embedded?: boolean, rate: number,
- *   credit: number, unsettled: number, count: number, why?: string}} Link
- */
-
 const VIEWS = { clients: "Clients", messages: "Messages", publish: "Publish", tap: "Tap" };
 
 /** @param {PageProps & {queue: Queue}} props */
@@ -63,15 +59,16 @@ export function QueuePage({ queue, store, at, go }) {
   store.watched = key;
   /** @type {{answer?: Settings, error?: string}} */
   const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
-  const [selector, setSelector] = useState("");
+  const [changes, setChanges] = useState(0); // counts the actions on the queue's messages
   const health = queueHealth(queue);
   const cluster = network.clusters?.find((c) => c.key === queue.cluster);
   const address = queue.topic ?? queue.name;
   const tap = useTap(address); // held here, so that the tap continues in the other views
   const disagreement = network.addresses.find((a) => a.name === address)?.disagreement;
   const view = at.view && Object.hasOwn(VIEWS, at.view) ? at.view : "clients";
+  const selector = view === "messages" ? (at.selector ?? "") : ""; // the queue's actions apply to the messages that are shown
   return html`<section class="queue">
-    <div class="title"><h2><a class="quiet" href="#queues">Queues</a> / ${queue.name}</h2>
+    <div class="title"><h2><a class="quiet" href=${hashOf(listRoute("queues"))}>Queues</a> / ${withVisibleEnds(queue.name)}</h2>
       <span class="quiet">${placeOf(queue)}${cluster && html`, in cluster <a href="#clusters">${cluster.name}</a>`}</span></div>
     ${disagreement && html`<${Disagreement} problem=${disagreement} />`}
     ${health.state !== "good" && html`<${Verdict} state=${health.state}>${health.text}<//>`}
@@ -81,12 +78,12 @@ export function QueuePage({ queue, store, at, go }) {
           <div class="card"><h3>Depth</h3><${Chart} history=${history.get("depth " + key)} labels=${["ready", "unsettled"]} unit="" format=${count} /></div>
           <div class="card"><h3>Message rates</h3><${Chart} history=${history.get("queue " + key)} labels=${["enqueued", "dequeued"]} /></div>
         </div>
-        ${!queue.lost && html`<nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
-          html`<button aria-pressed=${name === view} onclick=${() => go({ ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
-        ${view === "clients" && html`<${Clients} queue=${queue} network=${network} go=${go} />`}
-        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} searched=${setSelector} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
+        <nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
+          html`<button aria-pressed=${name === view} onclick=${() => go({ ...at, ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
+        ${view === "clients" && !queue.lost && html`<${Clients} queue=${queue} network=${network} filter=${at.filter} />`}
+        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} network=${network} at=${at} changes=${changes} />` : html`<p class="quiet">A user with read-only management access cannot browse messages. ${HOW_TO_MANAGE}</p>`)}
         ${view === "tap" && html`<${TapCard} tap=${tap} address=${address} store=${store} />`}
-        ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
+        ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}
       </div>
       <aside>
         ${health.state === "good" && !disagreement && html`<${Verdict} state="good">${health.text}<//>`}
@@ -94,9 +91,9 @@ export function QueuePage({ queue, store, at, go }) {
         ${settings && html`<h3>Limits and settings</h3>
           <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />
           <${Gauge} label="Size" value=${queue.octets} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${octets} />
-          <${Facts} of=${settingsOf(queue, settings, go)} />`}
+          <${Facts} of=${settingsOf(queue, settings, network)} />`}
         ${error && html`<${Verdict} state="bad">Cannot read the queue's settings: ${error}<//>`}
-        ${session.mayChange && !queue.lost && html`<${QueueActions} queue=${queue} network=${network} selector=${selector} go=${go} />`}
+        ${session.mayChange && html`<${QueueActions} queue=${queue} network=${network} selector=${selector} changed=${() => setChanges((n) => n + 1)} go=${go} />`}
       </aside>
     </div>
   </section>`;
@@ -149,11 +146,17 @@ function statisticsOf(queue, network, settings) {
 /**
  * @param {Queue} queue
  * @param {Settings} settings
- * @param {Go} go
+ * @param {Network} network
  */
-function settingsOf(queue, settings, go) {
-  /** @param {string | null} name a queue on the same broker */
-  const link = (name) => name && html`<button class="plain link" onclick=${() => go(queueRoute({ ...queue, name }))}>${name}</button>`;
+function settingsOf(queue, settings, network) {
+  /** @param {string | null} name a queue or topic on the same broker */
+  function link(name) {
+    if (!name) return null;
+    /** @param {Queue} other */
+    const isMeant = (other) => other.name === name && other.router === queue.router && other.broker === queue.broker;
+    if (network.topics?.some(isMeant)) return html`<a href=${hashOf({ page: "subscriptions", topic: name })}>${name}</a> (topic)`;
+    return network.queues.some(isMeant) ? html`<a href=${hashOf(queueRoute({ ...queue, name }))}>${name}</a>` : name;
+  }
   return [
     ["When full", settings.limitPolicy === "ring" ? "drop the oldest" : settings.limitPolicy],
     ["Durable", settings.durable ? "yes" : "no"],
@@ -177,40 +180,29 @@ function Gauge({ label, value, limit, pause, format }) {
       title=${pause ? `Senders are paused above ${format(pause)}` : undefined}></meter>`}</div>`;
 }
 
-/** @param {{queue: Queue, network: Network, go: Go}} props */
-function Clients({ queue, network, go }) {
-  /** @type {{answer?: Link[], error?: string}} */
-  const { answer, error } = usePolled(() => api.links({ address: queue.topic ?? queue.name }), network.time);
+/** @param {{queue: Queue, network: Network, filter?: string}} props */
+function Clients({ queue, network, filter }) {
+  const { answer, error } = useLinksOf(queue.topic ?? queue.name, network);
   if (!answer) return error && html`<${Verdict} state="bad">${error}<//>`;
   // A client of a broker listener reaches only that router's broker.
   const links = answer.filter((l) => !l.embedded && (l.role !== "broker" || l.router === queue.router));
   const shared = queue.topic || network.queues.some((q) => q !== queue && q.name === queue.name && !q.site);
-  /** @type {import("./widgets.js").Column<Link>[]} */
-  const columns = [
-    textColumn("Client", (l) => l.client),
-    textColumn("Router", (l) => l.router),
-    rateColumn("Messages/s", (l) => l.rate),
-    numberColumn("Deliveries", (l) => l.count),
-    numberColumn("Credit", (l) => l.credit),
-    numberColumn("Unsettled", (l) => l.unsettled),
-  ];
   /** @param {string} direction @param {string} noun @param {number} attached */
   const table = (direction, noun, attached) => html`<h3>${plural(attached, noun)}</h3>
-    <${Table} rows=${links.filter((l) => l.direction === direction)} columns=${columns} sort=${{ name: "Client" }} empty=""
-      rowKey=${(/** @type {Link} */ l) => `${l.router} ${l.id}`} choose=${(/** @type {Link} */ l) => go({ page: "clients", client: `${l.router} ${l.connection}` })} />`;
+    <${ClientTable} id=${noun + "s"} links=${links.filter((l) => l.direction === direction && !l.anonymous)} network=${network} filter=${filter} />`;
   return html`<div class="clients">${table("out", "consumer", queue.consumers)}${table("in", "producer", queue.producers)}
+    <${AnonymousSenders} links=${links} network=${network} filter=${filter} />
     ${shared && links.length > 0 && html`<p class="quiet">The tables list all clients of the address ${queue.topic ?? queue.name}, which other queues share.</p>`}
-    ${answer.length === MAX_LINKS && html`<p class="quiet">Showing only ${MAX_LINKS} links: blocked links first, then the busiest.</p>`}</div>`;
+    <${CutShort} links=${answer} /></div>`;
 }
 
 /** @param {{queue: Queue, settings?: Settings, network: Network}} props */
 function PublishToQueue({ queue, settings, network }) {
   if (queue.site) return html`<p class="quiet">Only a live queue accepts messages from clients.</p>`;
-  if (!settings) return null;
   const shards = network.queues.filter((q) => q.name === queue.name && !q.site && !q.lost);
   let destination = `It is stored by ${placeOf(queue)}.`;
   if (queue.topic) destination = "Every matching subscription of the topic gets a copy.";
-  else if (!settings.waypoint) destination = "This queue has no waypoint, so the message reaches it only if an autolink or a link route leads there.";
+  else if (settings && !settings.waypoint) destination = "This queue has no waypoint, so the message reaches it only if an autolink or a link route leads there.";
   else if (shards.length > 1) destination = `The queue is sharded, so the message is stored by one of these: ${shards.map(placeOf).join("; ")}.`;
-  return html`<${Publisher} address=${queue.topic ?? queue.name} router=${network.self} destination=${destination} durable=${settings.durable} />`;
+  return html`<${Publisher} id=${"queue " + queueKey(queue)} address=${queue.topic ?? queue.name} router=${network.self} destination=${destination} durable=${queue.durable} disabled=${queue.lost} />`;
 }

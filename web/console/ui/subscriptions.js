@@ -3,8 +3,10 @@
 import { html } from "htm/preact";
 import { DeleteAction } from "./delete.js";
 import { count, duration } from "./format.js";
+import { asFarAsChecked } from "./health.js";
 import { queueRoute } from "./model.js";
 import { Facts, Panel, Table, Verdict } from "./parts.js";
+import { currentRoute } from "./route.js";
 import { TapCard } from "./tap.js";
 import { useTap } from "./tap-stream.js";
 import { numberColumn, Status, textColumn } from "./widgets.js";
@@ -54,7 +56,7 @@ export function Subscriptions({ store, at, go }) {
   const chosen = rows.find((s) => s.router === at.router && s.identity === at.subscription);
   return html`<section class=${chosen ? "split detail" : ""}><div><h2>${at.topic != null && html`<a class="quiet" href="#topics">Topics</a> / ${at.topic} / `}Subscriptions</h2>
     <${Table} rows=${rows} columns=${chosen && !at.filter ? COLUMNS : [...COLUMNS, ...DETAIL_COLUMNS]} filter=${at.filter} rowKey=${keyOf} chosen=${chosen && keyOf(chosen)}
-      sort=${{ name: "Topic" }} empty=${at.topic == null ? "No topic has a subscription." : "The topic has no subscriptions."}
+      sort=${{ name: "Topic" }} empty=${asFarAsChecked(at.topic == null ? "No topic has a subscription." : "The topic has no subscriptions.", store)}
       choose=${(/** @type {Subscription} */ s) => go({ ...at, router: s.router, subscription: s === chosen ? undefined : s.identity })} />
     ${at.topic != null && html`<${TapCard} tap=${tap} address=${at.topic} store=${store} />`}</div>
     ${chosen && html`<${Panel} of=${keyOf(chosen)}><${Details} key=${keyOf(chosen)} subscription=${chosen} network=${network} mayChange=${session.mayChange} go=${go} /><//>`}
@@ -63,7 +65,7 @@ export function Subscriptions({ store, at, go }) {
 
 /** @param {{subscription: Subscription, network: Network, mayChange: boolean, go: Go}} props */
 function Details({ subscription: s, network, mayChange, go }) {
-  const close = () => go({ page: "subscriptions" });
+  const close = () => go({ ...currentRoute(), router: undefined, subscription: undefined });
   return html`<h2>${nameOf(s)}</h2>
     ${s.lost && html`<${Verdict} state="bad">Router ${s.router} is unreachable. These are the last known figures.<//>`}
     <${Facts} of=${[
@@ -71,7 +73,7 @@ function Details({ subscription: s, network, mayChange, go }) {
       ["Messages", count(s.messages)], ["Consumers", count(s.consumers)], ["Offline for", s.consumers ? null : duration(s.idle)],
     ]} />
     <div class="actions"><button onclick=${() => go(queueRoute({ ...s, name: s.queue }))}>Show its queue</button>
-      ${mayChange && !s.lost && html`<${DeleteAction} target=${{ ...s, type: "subscription", name: s.queue }} network=${network} done=${close}>
+      ${mayChange && html`<${DeleteAction} target=${{ ...s, type: "subscription", name: s.queue }} network=${network} done=${close} disabled=${s.lost}>
         subscription <b>${nameOf(s)}</b>${s.clientId && html` of client <b>${s.clientId}</b>`} to topic <b>${s.topic}</b>
       <//>`}
       <button onclick=${close}>Close</button></div>`;

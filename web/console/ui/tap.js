@@ -4,8 +4,9 @@ import { html } from "htm/preact";
 import { useMemo } from "preact/hooks";
 import { count } from "./format.js";
 import { HOW_TO_MANAGE } from "./labels.js";
-import { plural, sentence } from "./model.js";
+import { matcherOf, plural, sentence } from "./model.js";
 import { Verdict } from "./parts.js";
+import { useRoute } from "./route.js";
 import { MAX_LINES } from "./tap-stream.js";
 import { Status } from "./widgets.js";
 
@@ -19,7 +20,11 @@ const MAX_ROUTERS_NAMED = 10; // for each reason
 /** @param {{tap: Tap, address: string, store: Store}} props */
 export function TapCard({ tap, address, store: { session, network } }) {
   const { running, routers, lines, received } = tap;
-  const entries = useMemo(() => lines.map((line, i) => html`<${Entry} key=${received - i} line=${line} address=${address} />`), [lines]);
+  const { filter } = useRoute();
+  const entries = useMemo(() => {
+    const matches = matcherOf(filter);
+    return lines.flatMap((line, i) => (!filter || matches(valuesOf(line)) ? html`<${Entry} key=${received - i} line=${line} address=${address} />` : []));
+  }, [lines, filter]);
   if (!session.mayChange) return html`<div class="card tap"><h3>Tap</h3><p class="quiet">A user with read-only management access cannot tap an address. ${HOW_TO_MANAGE}</p></div>`;
   return html`<div class="card tap">
     <div class="title"><h3>Tap</h3><p class="quiet">Shows each delivery of ${address} when it is settled. A tap takes no message.</p>
@@ -29,9 +34,13 @@ export function TapCard({ tap, address, store: { session, network } }) {
     ${routers && html`<${Untapped} routers=${routers.untapped} />`}
     ${tap.gaps.map((text) => html`<${Verdict} state="busy">${text}<//>`)}
     ${(running || routers) && html`<p class="quiet progress">${summaryOf(tap, session.scope === "network" ? "" : network.self)}</p>`}
-    ${lines.length > 0 && html`<ol tabindex="0" aria-label="Deliveries, the newest first">${entries}</ol>`}
+    ${entries.length < lines.length && html`<p class="quiet">The filter hides ${plural(lines.length - entries.length, "line")}.</p>`}
+    ${entries.length > 0 && html`<ol tabindex="0" aria-label="Deliveries, the newest first">${entries}</ol>`}
   </div>`;
 }
+
+/** The values in a line, at any depth. @param {unknown} value @returns {unknown[]} */
+const valuesOf = (value) => (value && typeof value === "object" ? Object.values(value).flatMap(valuesOf) : [value]);
 
 /**
  * @param {Tap} tap
@@ -55,7 +64,7 @@ function Choices({ tap: { options, setOptions, running } }) {
   }
   return html`<fieldset disabled=${running} aria-label="Options">
       ${box("replies", "Follow replies", options.replies, () => setOptions({ ...options, replies: !options.replies }))}
-      ${box("bodies", "Show the start of each body", options.bodies, () => setOptions({ ...options, bodies: !options.bodies }))}</fieldset>
+      ${box("bodies", "Show properties and the start of each body", options.bodies, () => setOptions({ ...options, bodies: !options.bodies }))}</fieldset>
     <fieldset disabled=${running} aria-label="Only these outcomes"><span class="quiet">Only these outcomes:</span>${Object.keys(OUTCOMES).map(outcomeBox)}</fieldset>`;
 }
 
@@ -90,7 +99,8 @@ function Entry({ line, address }) {
       <${Status} state=${OUTCOMES[line.outcome] ?? "busy"}>${line.outcome}<//><span class="quiet">${(line.tookMicroseconds / 1000).toFixed(1)} ms</span>
       ${line.address !== address && field("address", line.address)}${field("from", line.sender ? nameOf(line.sender) : "–")}${field("to", destinationOf(line))}</p>
     <p>${field("id", line.messageId ?? "–")}${field("correlation id", line.correlationId ?? "–")}${field("reply to", line.replyTo ?? "–")}
-      ${field("subject", line.subject)}${field("error", line.error)}</p>
+      ${field("durable", line.durable ? "yes" : "no")}${field("time to live", line.ttlMilliseconds == null ? null : `${count(line.ttlMilliseconds)} ms`)}
+      ${field("group", line.groupId)}${field("subject", line.subject)}${field("error", line.error)}${field("properties", line.properties)}</p>
     ${line.body != null && html`<pre>${line.body}</pre>`}
   </li>`;
 }
