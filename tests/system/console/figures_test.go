@@ -42,7 +42,7 @@ func TestConsoleCountsEachMessageOnce(t *testing.T) {
 	c.waitIn(".busiest", "local")
 	n.Nodes["R"].Proc.Pause(t)
 	defer n.Nodes["R"].Proc.Resume(t)
-	c.waitFor("no rate while the frozen router is not yet lost", `document.body.innerText.includes("No traffic at the moment") && !document.querySelector("[data-lost]")`)
+	c.waitFor("no rate while the frozen router is not yet lost", `document.body.innerText.includes("no traffic at the routers that answer") && !document.querySelector("[data-lost]")`)
 }
 
 func TestConsoleTellsDroppedFromMovedDeadLetters(t *testing.T) {
