@@ -39,11 +39,16 @@ func (l *List) Narrowed(to string) (_ *List, ok bool) {
 // Missing returns the items that the list lacks to allow a user the addresses that a pattern matches,
 // or nil. A pattern matches its words with a dot or a slash between them, whereas a list of addresses
 // compares bytes. The list must allow the words before the first "#" in one spelling, and whatever
-// may follow them.
+// may follow them. In a list of patterns, an item that contains the pattern is enough too.
 func (l *List) Missing(p Pattern, user string) (items []string) {
 	words := p.normalTokens()
 	if l.HasAll() {
 		return nil
+	}
+	if l != nil && l.patterns {
+		if _, isCovered := l.Covers(Pattern(strings.Join(words, ".")), user); isCovered {
+			return nil
+		}
 	}
 	head := slices.Clone(words)
 	if i := slices.Index(words, "#"); i >= 0 {

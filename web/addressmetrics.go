@@ -1,6 +1,7 @@
 package web
 
 import (
+	"maps"
 	"slices"
 	"sync"
 
@@ -108,6 +109,9 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 		case l.CreditAvailable == 0 && l.ZeroCreditSeconds > 0:
 			u[usedBlocked]++
 		}
+	}
+	if len(uses) > maxAddresses && !b.all { // an address that has left the table yields to those in use
+		maps.DeleteFunc(uses, func(name string, _ *addressUse) bool { return !inTable[name] })
 	}
 	names := b.selectAddresses(uses)
 	for i, m := range addressMetrics {

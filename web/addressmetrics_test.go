@@ -24,9 +24,10 @@ func TestAddressMetricsAreBounded(t *testing.T) {
 		{OwningAddr: "M0a1499", Incoming: true, ZeroCreditSeconds: 5},
 		{OwningAddr: "M0a1499", Incoming: true, CreditAvailable: 1},
 	}
-	b.samples(table(500, 1500), links)
+	unused := router.AddressInfo{Key: "M0a", Unused: true, AddressCounts: &router.AddressCounts{}} // it must take no address's place
+	b.samples(append(table(500, 1500), unused), links)
 	got := map[string]float64{}
-	for _, s := range b.samples(table(0, 1500), links) {
+	for _, s := range b.samples(append(table(0, 1500), unused), links) {
 		key := s.Name + " " + s.Labels[0][1]
 		if len(s.Labels) > 1 {
 			key += " " + s.Labels[1][1]

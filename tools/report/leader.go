@@ -13,6 +13,7 @@ type Redirect struct {
 	Refusal string // the error with which the broker refuses changes
 	Advice  string // a sentence that names the leader's router, or says that there is no leader
 	Only    bool   // the router has no other broker
+	leader  string // the leader's router, if -r reaches it
 }
 
 // Redirects returns a Redirect for each broker of a router that follows a cluster's leader.
@@ -47,6 +48,7 @@ func Redirects(ctx context.Context, agent *client.Agent) (list []Redirect, err e
 		case leader == "" || leader == self.first().text("id"):
 			r.Advice = fmt.Sprintf("The cluster of broker %s has no leader that serves its queues and topics: see qdstat --cluster", b.text("name"))
 		case routed:
+			r.leader = leader
 			r.Advice += "connect to it, or use " + routerOption{router: leader}.command("qdmanage").String()
 		default:
 			r.Advice += "connect to it"
@@ -93,20 +95,18 @@ func (p *routerView) printLeader(broker row, report string) error {
 	return nil
 }
 
-// turnToLeader makes p query the router of the leader, if the router's only broker follows one that -r reaches.
+// turnToLeader makes p query the router of the leader, if the router's only broker follows one that answers this user.
+// Otherwise it notes each broker that follows.
 func (p *routerView) turnToLeader(open Open) error {
-	brokers, err := p.queryIfAllowed("broker", "name", "state")
-	if err != nil || brokers.Len() != 1 || brokers.first().text("state") != "following" {
-		return err
+	redirects, err := Redirects(p.ctx, p.agent)
+	for _, r := range redirects {
+		if r.Only && r.leader != "" {
+			if leader, err := surveyOne(p.ctx, open, "_topo/0/"+r.leader+"/$management", p.opts); err == nil {
+				p.agent = leader.routers[0].agent
+				break
+			}
+		}
+		p.unlisted = append(p.unlisted, r.Advice)
 	}
-	leader, routed, err := p.leaderOf(brokers.first().text("name"))
-	if err != nil || !routed {
-		return err
-	}
-	agent, err := open(p.ctx, "_topo/0/"+leader+"/$management")
-	if err != nil {
-		return fmt.Errorf("the leader's router %s cannot be queried; select this router with -r for its own view: %w", leader, err)
-	}
-	p.agent = agent
-	return nil
+	return err
 }

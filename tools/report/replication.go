@@ -32,7 +32,10 @@ func (p *routerView) printReplication(frame bool) error {
 	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	if len(tables) == 0 {
+	for _, note := range p.unlisted {
+		fmt.Fprintln(p.out, p.safeLine(note))
+	}
+	if len(tables)+len(p.unlisted) == 0 {
 		fmt.Fprintln(p.out, "Replication\nNo queue of this router is replicated to or from another site")
 	}
 	for i, t := range tables {

@@ -61,7 +61,7 @@ var Reports = []Report{
 	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*routerView).printCluster,
 		sections: []section{clustersSection, membersSection}},
 	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*routerView).printReplication, ofLeader: true,
-		sections: []section{sourcesSection, bridgesSection, replicatedSection}},
+		sections: []section{sourcesSection, bridgesSection, replicatedSection, unlistedSection}},
 	{Name: "vhosts", Usage: "show vhosts", show: (*routerView).printVhosts,
 		sections: []section{vhostsSection}},
 	{Name: "vhostgroups", Usage: "show the user groups of vhosts", show: (*routerView).printVhostGroups,
@@ -193,7 +193,7 @@ type routerView struct {
 	out     io.Writer
 
 	listed   string   // the id of the router whose part of a JSON document is being built
-	unlisted []string // why that part lacks the queues of other routers
+	unlisted []string // why the report lacks the entities of other routers
 
 	restrictedEdges []string // the connected edge routers that policy restricts; set by a survey
 }

@@ -214,8 +214,8 @@ func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traff
 		isCounted := counted.has(client.FromClients) && l.get("peer") == nil // no address counts a routed link
 		trafficFor(peers, p.router+" "+connection, r.opts.peerLabel(who.peerIdentity), p.router).addLink(l, perSecond)
 		a := parseAddress(l.get("owningAddr"))
-		if a == (address{}) && l.text("linkDir") == "in" && !isCounted {
-			a = address{class: "mobile", text: "(named in each message)"}
+		if a == (address{}) && l.text("linkDir") == "in" { // no address counts those of its messages that are relayed, link-routed or replies
+			a, isCounted = address{class: "mobile", text: "(named in each message)"}, false
 		}
 		if a.class == "mobile" {
 			if who.broker || (isCounted && !who.router) {

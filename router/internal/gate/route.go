@@ -24,13 +24,15 @@ func (who Principal) CheckRoute(key address.Key) error {
 	if access.RoutesAgent(key) && (!may.Change || may.Scope != access.Network) {
 		return errRoutesAgent
 	}
-	if !who.hasLimitedRoutes() {
-		return nil
-	}
 	sends, pattern, _ := key.Route()
 	words := pattern.Tokens()
 	if tenant := address.Pattern(who.Tenant).Tokens(); len(words) > len(tenant) && slices.Equal(words[:len(tenant)], tenant) {
 		words = words[len(tenant):] // a tenant's rights omit its space
+	} else if who.routesOnlyItsSpace() {
+		return fmt.Errorf("the link route '%s' lies outside the address space '%s'", pattern, who.Tenant)
+	}
+	if !who.hasLimitedRoutes() {
+		return nil
 	}
 	if len(words) == 2 && words[1] == "#" && slices.Contains(singleAddresses, words[0]) {
 		words = words[:1]
@@ -50,7 +52,7 @@ func (who Principal) CheckRoute(key address.Key) error {
 // tenant. receives is true if the peer would get the link's messages.
 func (who Principal) MayServeRoute(name string, receives bool) bool {
 	own, isInSpace := strings.CutPrefix(name, string(who.Tenant))
-	if scope := who.Permissions().Scope; !isInSpace && who.Role == Client && scope != access.Network && scope != access.Router {
+	if !isInSpace && who.routesOnlyItsSpace() {
 		return false
 	}
 	if !who.hasLimitedRoutes() {
@@ -58,6 +60,12 @@ func (who Principal) MayServeRoute(name string, receives bool) bool {
 	}
 	list, _ := who.routedList(receives || own == queuelink.AnyTopic)
 	return list.Has(name, who.User) || list.Has(own, who.User)
+}
+
+// routesOnlyItsSpace reports whether the peer is a tenant's client that may not change the router.
+func (who Principal) routesOnlyItsSpace() bool {
+	may := who.Permissions()
+	return who.Role == Client && who.Tenant != "" && !(may.Change && (may.Scope == access.Network || may.Scope == access.Router))
 }
 
 // hasLimitedRoutes reports whether the peer's link routes must lie within its lists of addresses.

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/access"
 )
 
 // EDGE 4.7: a restricted peer needs the right to the addresses that its link route matches.
@@ -46,6 +48,8 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		{site(sourcePatterns("shop.#")), in, "shop/eu/*/q", ""},
 		{site(sourcePatterns("shop.*")), in, "shop/#", "'shop.#' among the sources"},
 		{site(sourcePatterns("#.orders")), in, "*/orders", ""},
+		{site(sourcePatterns("#.orders")), in, "#/orders", ""},
+		{site(sourcePatterns("shop.#.orders")), in, "shop.#.orders", ""},
 		{site(sourcePatterns("#.orders")), in, "*/orders/#", "'*.orders.#' among the sources"},
 		{site(sourcePatterns("${user}.#")), in, "shop/#", ""},
 		{withUser("a.b", site(sourcePatterns("${user}.*"))), in, "a.b.c", ""},
@@ -72,6 +76,21 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		want := "the link route '" + string(tt.pattern) + "' needs " + tt.needs
 		if (err == nil) != (tt.needs == "") || (err != nil && !strings.HasPrefix(err.Error(), want)) {
 			t.Errorf("%s, for senders %t: got %v, want the need %q", tt.pattern, tt.sends, err, tt.needs)
+		}
+	}
+}
+
+// EDGE 4.7: only a client that may change the router can route names outside its tenant's space.
+func TestTenantRoutesOnlyItsSpace(t *testing.T) {
+	for _, scope := range []access.Scope{access.Tenant, access.Router, access.Network} {
+		for _, mayChange := range []bool{false, true} {
+			who := Principal{Tenant: "acme/", Rights: &Rights{Sources: policyList("*"), Targets: policyList("*"), NamesManagement: true,
+				ManagementScope: amqp.Some(scope), ReadOnly: !mayChange}}
+			want := mayChange && scope != access.Tenant
+			created, served := who.CheckRoute(address.RouteKey(true, "globex/#")) == nil, who.MayServeRoute("globex/orders", true)
+			if created != want || served != want || who.MayServeRoute("acme.eu/orders", true) != want || !who.MayServeRoute("acme/orders", true) {
+				t.Errorf("scope %v, changes %t: the foreign route is created %t and served %t, want %t", scope, mayChange, created, served, want)
+			}
 		}
 	}
 }
