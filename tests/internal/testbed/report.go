@@ -13,7 +13,7 @@ import (
 	"qdrouter/tools/report"
 )
 
-// ExpectReport checks the output of qdstat --doctor, --neighbours, --cluster or, for any other word, --why.
+// ExpectReport checks the output of qdstat --doctor, --neighbours, --cluster, --replication or, for any other word, --why.
 func (t *Simulation) ExpectReport(at *Router, what, want, unwanted string) {
 	t.Helper()
 	ctx, opts := t.Context(), report.Options{Now: time.Now, Concurrent: true}
@@ -28,7 +28,7 @@ func (t *Simulation) ExpectReport(at *Router, what, want, unwanted string) {
 	switch what {
 	case "doctor":
 		_, err = report.Doctor(ctx, conn.Open, "$management", opts, &out)
-	case "neighbours", "cluster":
+	case "neighbours", "cluster", "replication":
 		i := slices.IndexFunc(report.Reports, func(r report.Report) bool { return r.Name == what })
 		err = report.Reports[i].Run(ctx, conn.Open, "$management", opts, &out)
 	default:

@@ -237,6 +237,38 @@ func TestRatesIncludeSendersThatHaveLeft(t *testing.T) {
 	})
 }
 
+// No address counts the messages of an anonymous sender that reach nobody, so --top has a row for all such senders.
+func TestTopShowsAnonymousSenders(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n, _, sending, _ := startStar(t)
+		l := sending.Connect(t).Sender(Anonymous, "nobody")
+		defer repeatEvery(50*time.Millisecond, func() { l.Send(Text("m")).Outcome() })()
+		expectFigures(t, "qdstat --top", figures{"addresses (named in each message) in": 20}, 0.1, func() figures {
+			return n.summarize([]byte(n.qdstat(func(ctx context.Context, open report.Open, o report.Options, out io.Writer) error {
+				o.JSON, o.AllRouters = true, true
+				return report.Top(ctx, open, "$management", o, report.Screen{Out: out})
+			})))
+		})
+	})
+}
+
+// --replication asks the leader, and says so instead of failing or claiming that nothing is replicated when there is none.
+func TestReplicationReportWithoutALeader(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c := NewCluster(t, []string{Section("queue", Attributes{"name": "copied", "generateQueueEvents": 2})})
+		Start(c.Members...)
+		leader := c.AwaitLeader()
+		followers := c.Followers(leader)
+		time.Sleep(10 * time.Second)
+		t.ExpectReport(followers[0], "replication", `\n +copied `, "leader")
+		KillAndWait(followers[1])
+		KillAndWait(leader)
+		t.ExpectReport(followers[0], "replication", "leader", "No queue")
+	})
+}
+
 // freeze holds back all traffic between a router and the others.
 func freeze(t *Simulation, r *Router) (thaw func()) {
 	return t.Network.Block(func(from, to string) bool {
