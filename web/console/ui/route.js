@@ -56,6 +56,12 @@ export function useKeptInStep(key, initial) {
   return useKept(`${step} ${key}`, initial);
 }
 
+/** Returns a key that changes with the step of the history, and with the search for messages in that step. */
+export function useStepAndSearch() {
+  useRedrawOn("route");
+  return `${step} ${route.selector ?? ""}`;
+}
+
 /** Restores the position of a page that the user returns to. The component that draws the pages calls it. */
 export const usePosition = () => useLayoutEffect(restorePosition);
 

@@ -5,6 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { isUncertain } from "./api.js";
 import { count, rate } from "./format.js";
 import { Verdict } from "./parts.js";
+import { useStepAndSearch } from "./route.js";
 import { attempt } from "./unanswered.js";
 
 /** @import { ComponentChildren } from "preact" */
@@ -52,11 +53,18 @@ export function tickOnEnter(event) {
 
 /**
  * A button that asks before it acts. Give it a key that names its target, so that an open dialog closes if the target changes.
+ * The dialog belongs to the history step and the search at which it opened: when either changes, it closes and drops what was typed.
  * @param {ActionProps} props
  */
 export function Action(props) {
-  const [open, setOpen] = useState(false);
   const [report, setReport] = useState("");
+  return html`<${DialogButton} key=${useStepAndSearch()} ...${props} setReport=${setReport} />
+    ${report && html`<span class="report" role="status">${report}</span>`}`;
+}
+
+/** @param {ActionProps & {setReport: (report: string) => void}} props */
+function DialogButton({ setReport, ...props }) {
+  const [open, setOpen] = useState(false);
   const typed = useRef(/** @type {FormData | null} */ (null));
   /** @param {string | void} result */
   function finish(result) {
@@ -64,8 +72,7 @@ export function Action(props) {
     setOpen(false);
   }
   return html`${open && html`<${Confirmation} ...${props} typed=${typed} finish=${finish} />`}
-    <button type="button" class=${props.danger ? "danger" : ""} disabled=${props.disabled} onclick=${() => setOpen(true)}>${props.label}…</button>
-    ${report && html`<span class="report" role="status">${report}</span>`}`;
+    <button type="button" class=${props.danger ? "danger" : ""} disabled=${props.disabled} onclick=${() => setOpen(true)}>${props.label}…</button>`;
 }
 
 /**
@@ -96,6 +103,7 @@ function Confirmation({ label, confirm, work, danger, disabled, children, typed,
     try {
       finish(await attempt(event.currentTarget.querySelector("p")?.innerText ?? label, () => work(form)));
     } catch (refusal) {
+      if (!dialog.current) return finish(`${label}: ${messageOf(refusal)}`); // the user has gone back while waiting
       if (isUncertain(refusal)) typed.current = form;
       setError(messageOf(refusal));
       setState(isUncertain(refusal) ? "cut off" : "asking");
