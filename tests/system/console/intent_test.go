@@ -1,6 +1,7 @@
 package console
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -9,6 +10,17 @@ import (
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
 )
+
+// manage sends a management request, given in JavaScript, in the page's session. It repeats the request until it succeeds.
+func (c *console) manage(request string) (identity string) {
+	c.t.Helper()
+	testnet.WaitUntil(c.t, request, func() bool {
+		c.waitFor("a request", `(window.reply = null, fetch("api/manage", {method: "POST", body: JSON.stringify(`+request+`)}).then(r => r.json()).then(r => reply = r), true)`)
+		c.waitFor("its reply", "reply")
+		return evaluate[bool](c, "!reply.error")
+	})
+	return evaluate[string](c, `reply.identity ?? ""`)
+}
 
 // WEB 5.1 to 5.5: the console sends what the page shows, to the entity that it shows.
 func TestConsoleSendsWhatItShows(t *testing.T) {
@@ -44,5 +56,32 @@ func TestConsoleSendsWhatItShows(t *testing.T) {
 		c.waitValue("selector", "n = 7")
 		c.back()
 		c.waitCount(".browser, dialog", 0)
+	})
+
+	c.run("an identity that is used again", "network", func(c *console) {
+		create := func(prefix string) string {
+			return c.manage(fmt.Sprintf(`{router: "B", operation: "CREATE", type: "router.config.address", attributes: {prefix: %q}}`, prefix))
+		}
+		for i := range 20 { // the restarted router must not be past the identity already
+			create(fmt.Sprint("filler", i))
+		}
+		identity := create("scratch")
+		c.open("configure?router=B&type=address&entity=" + identity)
+		c.waitIn("aside", "scratch")
+		n.Stop("B")
+		n.Start("B")
+		c.manage(`{router: "B", operation: "QUERY", type: "router"}`)
+		for i := 0; create(fmt.Sprint("orders", i)) != identity; i++ {
+			if i == 200 {
+				c.t.Fatalf("no address gets the identity %s again", identity)
+			}
+		}
+		c.push("Delete…")
+		c.push("Delete the address")
+		c.waitIn("dialog [role=alert]", "has been replaced by another")
+		c.reload()
+		c.waitIn("aside", "orders")
+		c.push("Delete…")
+		c.confirm("Delete the address")
 	})
 }

@@ -1,6 +1,6 @@
 // Identifies clients in links and requests.
 
-import * as api from "./api.js";
+import { changeIfSame } from "./identity.js";
 
 /** @import { Client, Network, Route } from "./model.js" */
 
@@ -22,10 +22,8 @@ export function clientRoute(network, connection, fits = () => true) {
   return client && { page: "clients", client: clientKey(client) };
 }
 
-/** The view may be older than a restart of the router, so this first checks that the id is still the client's. @param {Client} client */
-export async function disconnect(client) {
-  const connection = { router: client.router, type: "connection", identity: client.id };
-  const now = await api.manage({ ...connection, operation: "READ" });
-  if ((now.host ?? "") !== client.host || (now.container ?? "") !== client.container) throw new Error("The client is no longer connected.");
-  await api.manage({ ...connection, operation: "UPDATE", attributes: { adminStatus: "deleted" } });
+/** @param {Client} client */
+export async function disconnect({ router, id, host, container }) {
+  const request = { router, type: "connection", identity: id, operation: "UPDATE", attributes: { adminStatus: "deleted" } };
+  await changeIfSame(request, { host, container }, "The client is no longer connected.");
 }

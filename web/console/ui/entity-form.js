@@ -5,6 +5,7 @@ import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { DeleteAction } from "./delete.js";
 import { Field, initialTextOf, textOf, valueOf } from "./field.js";
+import { changeIfSame } from "./identity.js";
 import { brokerLabel, placeOf } from "./model.js";
 import { Verdict } from "./parts.js";
 import { useKeptInStep } from "./route.js";
@@ -67,17 +68,22 @@ export function EntityForm({ shape, entity, store: { network, session }, router,
     setDraft(null);
     done();
   }
+  /** The attributes that only CREATE sets tell the entity from another. @param {string} operation @param {Record<string, unknown>} [attributes] */
+  function changeEntity(operation, attributes) {
+    const fixed = shape.attributes.filter((a) => a.name === "name" || (a.create && !a.update));
+    return changeIfSame({ router, type, identity: entity.identity, operation, attributes }, Object.fromEntries(fixed.map((a) => [a.name, entity[a.name]])),
+      `Nothing was changed, because this ${shape.name} has been replaced by another. Reload the page.`);
+  }
   /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
   async function save(event) {
     event.preventDefault();
     const { name, ...attributes } = Object.fromEntries(Object.entries(values).filter(([, value]) => value != null));
-    const request = fresh
-      ? { router, type, operation: "CREATE", name, attributes }
-      : { router, type, operation: "UPDATE", identity: entity.identity, attributes: { ...values, ...consentOf(new FormData(event.currentTarget)) } };
+    const consent = consentOf(new FormData(event.currentTarget));
+    const send = () => (fresh ? api.manage({ router, type, operation: "CREATE", name, attributes }) : changeEntity("UPDATE", { ...values, ...consent }));
     setRefusal("");
     setBusy(true);
     try {
-      const reply = await attempt(`${fresh ? "Create" : "Change"} ${shape.name} ${name ?? entity.name ?? ""} at router ${router}.`, () => api.manage(request));
+      const reply = await attempt(`${fresh ? "Create" : "Change"} ${shape.name} ${name ?? entity.name ?? ""} at router ${router}.`, send);
       if (reply?.warning) setWarning(reply.warning);
       else finish();
     } catch (error) {
@@ -93,7 +99,7 @@ export function EntityForm({ shape, entity, store: { network, session }, router,
     (a.secret ? setSecrets : setDraft)((texts) => ({ ...texts, [a.name]: text }));
   }
   const mayDelete = !fresh && session.mayChange && shape.operations.includes("DELETE");
-  const remove = () => api.manage({ router, type, operation: "DELETE", identity: entity.identity }).then(finish);
+  const remove = () => changeEntity("DELETE").then(finish);
   const place = `${entity.broker ? `${brokerLabel(entity.broker)} on ` : ""}router ${router}`;
   if (warning) {
     return html`<h2>${values.name ?? entity.name}</h2>
