@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -33,6 +34,7 @@ func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	one := c.sessions.get(r)
 	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "tokens": c.o.Tokens, "anonymous": c.o.Anonymous && c.o.IsOwnHost(r)}
 	if one != nil {
+		said["id"] = one.id
 		said["user"], said["mayChange"], said["scope"] = one.user, one.may.Change, one.may.Scope.String()
 		if one.may.Space != "" {
 			said["space"] = one.may.Space
@@ -74,7 +76,7 @@ func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), loginTimeout)
 	defer cancel()
-	one := &session{user: who.User}
+	one := &session{id: rand.Text(), user: who.User}
 	for _, l := range []*exclusiveConn{&one.manage, &one.messages} {
 		conn, err := c.dial(ctx, r, who, "ANONYMOUS")
 		if err != nil {
@@ -178,7 +180,21 @@ func (c *Console) dial(ctx context.Context, r *http.Request, who credentials, wi
 	return conn, err
 }
 
+// refuseStalePage refuses a request whose header Session-Id names another session than its cookie, and reports whether it did.
+// The tabs of a browser share the cookie, so a login in one tab changes the session of all.
+func refuseStalePage(w http.ResponseWriter, r *http.Request, one *session) bool {
+	id := r.Header.Get("Session-Id")
+	if id == "" || id == one.id {
+		return false
+	}
+	writeError(w, http.StatusUnauthorized, "the session of this page has been replaced by a login in another tab")
+	return true
+}
+
 func (c *Console) logout(w http.ResponseWriter, r *http.Request) {
+	if one := c.sessions.get(r); one != nil && refuseStalePage(w, r, one) {
+		return
+	}
 	if cookie, err := r.Cookie(cookieName(r)); err == nil {
 		c.sessions.mu.Lock()
 		c.sessions.drop(cookie.Value)
@@ -196,6 +212,8 @@ func (c *Console) requireSession(serve func(http.ResponseWriter, *http.Request, 
 			writeError(w, http.StatusUnauthorized, cmp.Or(endReason(r), "log in first"))
 			return
 		}
-		serve(w, r, one)
+		if !refuseStalePage(w, r, one) {
+			serve(w, r, one)
+		}
 	})
 }

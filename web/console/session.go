@@ -24,6 +24,7 @@ const readOnlyRefusal = "permission denied: this user has read-only management a
 
 // A session is a user who has logged in.
 type session struct {
+	id      string // tells a page that its cookie now belongs to another session; not a credential
 	user    string // "" if anonymous
 	may     access.Permissions
 	expires time.Time // of the user's token; zero if there is none

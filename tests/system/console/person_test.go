@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
@@ -129,6 +130,14 @@ func (c *console) reload() {
 	c.t.Helper()
 	c.do(chromedp.Reload())
 	c.waitFor("the reloaded page", `document.querySelector("main")`)
+}
+
+// bringToFront switches to the console's tab.
+func (c *console) bringToFront() {
+	c.t.Helper()
+	if _, err := chromedp.Call(c.ctx, page.BringToFront, struct{}{}); err != nil {
+		c.t.Fatal(err)
+	}
 }
 
 // swipe moves a finger upwards by distance pixels.

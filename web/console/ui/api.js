@@ -13,6 +13,13 @@ export class Refusal extends Error {
 
 export const isUncertain = (error) => error instanceof Refusal && error.uncertain;
 
+let sessionId = "";
+
+/** Makes the router refuse the page's requests in any other session (refuseStalePage in login.go). @param {string} id */
+export const bindToSession = (id) => void (sessionId = id);
+
+export const sessionHeader = () => ({ "Session-Id": sessionId });
+
 /** actionId is set for a request that changes something (atMostOnce in unanswered.go). */
 async function call(method, path, body, actionId) {
   const unanswered = (status, text) => new Refusal(status, actionId ? `${text} The action may have happened, so check before you repeat it.` : text, !!actionId);
@@ -20,7 +27,7 @@ async function call(method, path, body, actionId) {
   try {
     answer = await fetch("api/" + path, {
       method,
-      headers: { ...(body && { "Content-Type": "application/json" }), ...(actionId && { "Action-Id": actionId }) },
+      headers: { ...sessionHeader(), ...(body && { "Content-Type": "application/json" }), ...(actionId && { "Action-Id": actionId }) },
       body: body && JSON.stringify(body),
       signal: AbortSignal.timeout(20_000),
     });

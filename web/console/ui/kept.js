@@ -23,12 +23,17 @@ export function keep(key, value) {
   announce("kept " + key);
 }
 
-/** Forgets everything if the user has changed, so that no user sees another's drafts. @param {string | null} user null after a logout */
-export function keepFor(user) {
-  if (recall("user") === user) return;
+/**
+ * Forgets everything if the user has changed or any tab has logged out, so that no user sees another's drafts.
+ * @param {string | null} logout identifies the browser's latest logout
+ * @param {string} [user] absent while nobody is logged in: a user whose session has expired may return to the drafts
+ */
+export function keepFor(logout, user = recall("user")) {
+  if (recall("user") === user && recall("logout") === logout) return;
   values.clear();
   sessionStorage.clear();
   keep("user", user);
+  keep("logout", logout);
 }
 
 /**

@@ -7,13 +7,12 @@ import * as api from "./api.js";
 import { Clusters } from "./clusters.js";
 import { Configure } from "./configure.js";
 import { Heading } from "./heading.js";
-import { keepFor } from "./kept.js";
 import { Log, Network, Problems, Refused } from "./network.js";
 import { Table } from "./parts.js";
 import { Badge } from "./problems.js";
 import { Queues } from "./queues.js";
 import { amend, currentRoute, go, listRoute, usePosition, useRoute } from "./route.js";
-import { store, useStore, whoAmI } from "./store.js";
+import { recordSessionEvent, store, useStore, whoAmI } from "./store.js";
 import { Subscriptions } from "./subscriptions.js";
 import "./text.js";
 import { Topics } from "./topics.js";
@@ -44,7 +43,7 @@ function Login({ session }) {
     setRefusal("");
     try {
       await api.login(credentials);
-      await whoAmI();
+      await recordSessionEvent("login");
     } catch (r) {
       setRefusal(r.message);
     }
@@ -92,8 +91,7 @@ function App() {
     } catch (refusal) {
       return setLogoutError(refusal.message);
     }
-    await whoAmI();
-    keepFor(null);
+    await recordSessionEvent("logout");
   }
   // The diagram has no list, so the filter searches the addresses.
   const filter = (text) => (currentRoute().page === "network" ? go({ page: "addresses", filter: text }) : amend({ filter: text }));

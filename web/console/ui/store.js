@@ -4,7 +4,7 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import * as api from "./api.js";
 import { readyOf } from "./health.js";
 import { keepFor } from "./kept.js";
-import { queueKey } from "./model.js";
+import { queueKey, randomId } from "./model.js";
 import { announce, useRedrawOn } from "./redraw.js";
 
 const KEPT = 300; // looks, some five minutes
@@ -61,9 +61,10 @@ async function look() {
   clearTimeout(timer);
   if (looking || !store.session?.open) return;
   looking = true;
+  const { id } = store.session;
   try {
     const network = await api.network(store.network?.time);
-    if (network && store.session.open) take(network);
+    if (network && store.session?.open && store.session.id === id) take(network);
     store.error = "";
   } catch (refusal) {
     if (refusal.status === 401) await whoAmI();
@@ -75,25 +76,61 @@ async function look() {
   timer = setTimeout(look, document.hidden ? 30_000 : store.error ? 1000 : 0);
 }
 
-document.addEventListener("visibilitychange", () => document.hidden || look());
-
-/** Learns who is logged in, and starts to watch if somebody is. */
-export async function whoAmI() {
-  try {
-    store.session = await api.session();
-    store.error = "";
-  } catch (refusal) {
-    store.error = refusal.message;
-    setTimeout(whoAmI, 2000);
-  }
-  if (store.session && !store.session.open) { // the next user may have a narrower scope
+/** Drops all that the page has seen in another session, whose user may have had a wider scope. session is null while it is unknown. */
+function setSession(session) {
+  if (!session?.open || session.id !== store.session?.id) {
     store.network = null;
     store.history.clear();
   }
-  if (store.session?.open) keepFor(JSON.stringify([store.session.router, store.session.user]));
+  store.session = session;
+  if (session?.open) api.bindToSession(session.id);
+  keepFor(localStorage.getItem("logout"), session?.open ? JSON.stringify([session.router, session.user]) : undefined);
+}
+
+/** The number of calls of whoAmI. Only the answer to the latest counts. */
+let questions = 0;
+
+/** Learns who is logged in, and starts to watch if somebody is. */
+export async function whoAmI() {
+  const question = ++questions;
+  try {
+    const session = await api.session();
+    if (question !== questions) return;
+    setSession(session);
+    store.error = "";
+  } catch (refusal) {
+    if (question !== questions) return;
+    store.error = refusal.message;
+    setTimeout(whoAmI, 2000);
+  }
   changed();
   if (store.session?.open) look();
 }
+
+/** The tabs of a browser share one session, so each records its logins and logouts in localStorage for the others. */
+const recordedEvents = () => `${localStorage.login} ${localStorage.logout}`;
+let knownEvents = recordedEvents();
+
+/** After a login or logout in any tab, the page shows nothing of its old session. */
+async function followSession() {
+  if (knownEvents === recordedEvents()) return;
+  knownEvents = recordedEvents();
+  if (store.session?.open) setSession(null);
+  changed();
+  await whoAmI();
+}
+
+/** Tells all tabs, this one included, that the session has changed. @param {"login" | "logout"} event */
+export function recordSessionEvent(event) {
+  localStorage.setItem(event, randomId());
+  return followSession();
+}
+
+addEventListener("storage", followSession);
+document.addEventListener("visibilitychange", () => {
+  followSession(); // a tab that the browser had suspended has missed the storage event
+  if (!document.hidden) look();
+});
 
 /** What ask answers, or its refusal. It is asked again when one of some values changes, and the answer for other values is never returned. */
 export function useAnswer(ask, values) {

@@ -1,6 +1,7 @@
 // Runs a tap, whose updates arrive in the response to one request (tap.go).
 
 import { useEffect, useRef, useState } from "preact/hooks";
+import { sessionHeader } from "./api.js";
 import { amend, useRoute } from "./route.js";
 import { messageOf } from "./widgets.js";
 
@@ -48,7 +49,8 @@ async function follow(request, signal, receive) {
   const disconnected = () => {
     throw new Error("The connection to the router has ended.");
   };
-  const response = await fetch("api/tap", { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(request), signal }).catch(disconnected);
+  const headers = { ...sessionHeader(), "Content-Type": "application/json" };
+  const response = await fetch("api/tap", { method: "POST", headers, body: JSON.stringify(request), signal }).catch(disconnected);
   if (!response.ok || !response.body) throw new Error((await response.json().catch(() => null))?.error ?? response.statusText);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ""; ;) {
