@@ -84,4 +84,16 @@ func TestConsoleSendsWhatItShows(t *testing.T) {
 		c.push("Delete…")
 		c.confirm("Delete the address")
 	})
+
+	c.run("a kept header", "queues?queue=jobs&view=publish", func(c *console) {
+		c.clickOn("summary", "Header")
+		c.typeInto("messageId", "m1")
+		c.push("Messages")
+		c.waitIn(".browser")
+		c.push("Publish")
+		c.waitCount(".publish details[open]", 1)
+		c.clickOn("summary", "Header")
+		c.typeInto("messageId", backspaces(2), "m2")
+		c.waitValue("messageId", "m2")
+	})
 }

@@ -69,7 +69,7 @@ export function Publisher({ id, address, router, destination, durable, disabled 
     <label>Body <textarea ...${text("body")} rows="3"></textarea></label>
     <p class="actions"><label><input ...${box("durable")} /> Durable</label>
       <label title="Send the body as a data section of UTF-8 bytes instead of a string value"><input ...${box("binary")} /> Send as bytes</label></p>
-    <${Fold} id="header" summary="Header and properties"><div class="fields">
+    <${Fold} id="header" summary="Header and properties" hasText=${Object.entries(draft.fields).some(([name, value]) => name !== "body" && value)}><div class="fields">
       ${Object.entries(TEXT_FIELDS).map(([name, title]) => html`<label>${title} <input ...${text(name)} /></label>`)}
       <label>Priority <input ...${text("priority")} type="number" min="0" max="255" placeholder="4" /></label>
       <label>TTL in milliseconds <input ...${text("ttl")} type="number" min="1" max="4294967295" placeholder="none" /></label>
