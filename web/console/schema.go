@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"qdrouter/config"
+	"qdrouter/internal/base/safetext"
 )
 
 // A formType describes an entity type, from which the page builds its tables and forms.
@@ -24,6 +25,7 @@ type formItem struct {
 	Create      bool     `json:"create,omitempty"`
 	Update      bool     `json:"update,omitempty"`
 	Secret      bool     `json:"secret,omitempty"`
+	URL         bool     `json:"url,omitempty"` // its password and query are secrets
 	Description string   `json:"description"`
 }
 
@@ -40,7 +42,8 @@ func (c *Console) getSchema(w http.ResponseWriter, _ *http.Request, _ *session) 
 				continue
 			}
 			f.Attributes = append(f.Attributes, formItem{
-				Name: a.Name, Type: string(a.Type), Enum: a.Enum, Default: a.Default, Required: a.Required, Create: a.Create, Update: a.Update, Secret: a.Hidden, Description: a.Description,
+				Name: a.Name, Type: string(a.Type), Enum: a.Enum, Default: a.Default, Required: a.Required, Create: a.Create, Update: a.Update, Secret: a.Hidden,
+				URL: safetext.IsURLName(a.Name), Description: a.Description,
 			})
 		}
 		list = append(list, f)

@@ -96,4 +96,14 @@ func TestConsoleSendsWhatItShows(t *testing.T) {
 		c.typeInto("messageId", backspaces(2), "m2")
 		c.waitValue("messageId", "m2")
 	})
+
+	c.run("a password in a URL", "configure?type=tracing&entity=", func(c *console) {
+		c.typeInto("endpoint", "http://ann:hunter2@"+consoleOf(n, "A")+"/a")
+		c.waitFor("no stored password", `!JSON.stringify(sessionStorage).includes("hunter2")`)
+		c.push("Create")
+		c.waitRow("ann:*******@")
+		c.clickOn("td button", "")
+		c.typeInto("endpoint", "b", kb.Enter)
+		c.waitIn(".field.refused", "The asterisks in endpoint")
+	})
 }

@@ -4,7 +4,7 @@ import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { DeleteAction } from "./delete.js";
-import { Field, initialTextOf, textOf, valueOf } from "./field.js";
+import { Field, initialTextOf, refusalOf, textOf, valueOf } from "./field.js";
 import { changeIfSame } from "./identity.js";
 import { brokerLabel, placeOf } from "./model.js";
 import { Verdict } from "./parts.js";
@@ -77,6 +77,8 @@ export function EntityForm({ shape, entity, store: { network, session }, router,
   /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
   async function save(event) {
     event.preventDefault();
+    const invalid = changed.map((a) => refusalOf(a, typed[a.name])).find(Boolean);
+    if (invalid) return setRefusal(invalid);
     const { name, ...attributes } = Object.fromEntries(Object.entries(values).filter(([, value]) => value != null));
     const consent = consentOf(new FormData(event.currentTarget));
     const send = () => (fresh ? api.manage({ router, type, operation: "CREATE", name, attributes }) : changeEntity("UPDATE", { ...values, ...consent }));
@@ -96,7 +98,7 @@ export function EntityForm({ shape, entity, store: { network, session }, router,
   /** @param {Attribute} a @param {string} text */
   function change(a, text) {
     if (isLoss(refusal) || guilty === a.name) setRefusal(""); // a consent is for the values that were refused
-    (a.secret ? setSecrets : setDraft)((texts) => ({ ...texts, [a.name]: text }));
+    (a.secret || a.url ? setSecrets : setDraft)((texts) => ({ ...texts, [a.name]: text }));
   }
   const mayDelete = !fresh && session.mayChange && shape.operations.includes("DELETE");
   const remove = () => changeEntity("DELETE").then(finish);

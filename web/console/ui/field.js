@@ -4,7 +4,7 @@ import { html } from "htm/preact";
 
 /**
  * @typedef {{name: string, type: string, enum?: string[], default?: unknown, required?: boolean, create?: boolean, update?: boolean,
- *   secret?: boolean, description: string}} Attribute formItem in schema.go
+ *   secret?: boolean, url?: boolean, description: string}} Attribute formItem in schema.go
  */
 
 /** @param {unknown} value */
@@ -35,6 +35,12 @@ export function valueOf({ type, secret }, typed) {
   const isGrouped = type === "integer" && /^[1-9]\d{0,2}(,\d{3})+$/.test(text); // as the console writes numbers
   return isGrouped ? text.replaceAll(",", "") : text;
 }
+
+/** The asterisks that the router shows for a URL's password or query (RedactURL in safetext), or what an edit has left of them. */
+const MASK = /\*{7}|:\*+@|\?\*/;
+
+/** Returns why a field's text must not be sent, or "". @param {Attribute} attribute @param {string} text */
+export const refusalOf = ({ name, url }, text) => (url && MASK.test(text) ? `The asterisks in ${name} only hide a password or query. Type the real one in their place.` : "");
 
 /** @param {{attribute: Attribute, text: string, change: (text: string) => void, refusal: string}} props */
 export function Field({ attribute, text, change, refusal }) {
