@@ -106,4 +106,17 @@ func TestConsoleSendsWhatItShows(t *testing.T) {
 		c.typeInto("endpoint", "b", kb.Enter)
 		c.waitIn(".field.refused", "The asterisks in endpoint")
 	})
+
+	c.run("an explicit no", "configure?type=listener&entity=", func(c *console) {
+		c.typeInto("name", "strict")
+		c.typeInto("host", "127.0.0.1")
+		c.typeInto("port", "0")
+		c.clickOn("aside button.plain", "")
+		c.waitValue("authenticatePeer", "")
+		c.fill("rejectUndelivered", "no")
+		c.push("Create")
+		c.waitRow("strict")
+		c.manage(`{operation: "READ", type: "listener", name: "strict"}`)
+		c.waitFor("rejectUndelivered: no", "reply.rejectUndelivered === false")
+	})
 }

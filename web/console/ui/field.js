@@ -14,13 +14,16 @@ export function textOf(value) {
   return typeof value === "object" ? JSON.stringify(value) : String(value);
 }
 
-/** The default of durable depends on the broker, so it has three choices. @param {Attribute} attribute */
-const choicesOf = (attribute) => (attribute.name === "durable" ? ["yes", "no"] : attribute.enum);
+/** A boolean is no check box, because an unset attribute may mean neither yes nor no. @param {Attribute} attribute */
+const choicesOf = (attribute) => (attribute.type === "boolean" ? ["yes", "no"] : attribute.enum);
 
-/** The text of an untouched field. A text field shows its default only as a placeholder. @param {Attribute} attribute @param {unknown} value */
-export function initialTextOf(attribute, value) {
-  if (choicesOf(attribute)) return textOf(value ?? attribute.default);
-  return textOf(attribute.type === "boolean" ? (value ?? attribute.default ?? false) : value);
+/** The text of an untouched field. An unset attribute has none, unless a choice is required. @param {Attribute} attribute @param {unknown} value */
+export const initialTextOf = (attribute, value) => textOf(attribute.required && choicesOf(attribute) ? (value ?? attribute.default) : value);
+
+/** The label of the choice that leaves an attribute unset. @param {Attribute} attribute */
+function unsetLabelOf(attribute) {
+  if (attribute.required) return "";
+  return attribute.default == null ? "default" : `default (${textOf(attribute.default)})`;
 }
 
 /**
@@ -51,10 +54,8 @@ export function Field({ attribute, text, change, refusal }) {
   const editable = { ...marks, required: attribute.required, value: text, oninput: (/** @type {{currentTarget: HTMLInputElement}} */ e) => change(e.currentTarget.value) };
   let input;
   if (choices) {
-    input = html`<select ...${editable}>${attribute.default == null && html`<option value="">${attribute.required ? "" : "default"}</option>`}${
+    input = html`<select ...${editable}><option value="">${unsetLabelOf(attribute)}</option>${
       [...new Set([...choices, text])].filter(Boolean).map((tag) => html`<option>${tag}</option>`)}</select>`;
-  } else if (type === "boolean") {
-    input = html`<input ...${marks} type="checkbox" checked=${text === "yes"} onchange=${(/** @type {{currentTarget: HTMLInputElement}} */ e) => change(textOf(e.currentTarget.checked))} />`;
   } else {
     input = html`<input ...${editable} inputmode=${type === "integer" ? "numeric" : "text"} type=${attribute.secret ? "password" : "text"} placeholder=${textOf(attribute.default)} />`;
   }
