@@ -7,14 +7,23 @@ import (
 	"qdrouter/amqp"
 )
 
+// A NotSentError is an error of Send before the link had credit, so the message has certainly not left.
+type NotSentError struct{ error }
+
+func (e NotSentError) Unwrap() error { return e.error }
+
 // Send sends one encoded message to an address, on a link that it attaches and detaches, and returns its outcome: an encoded
 // accepted, rejected, released or modified. It waits for credit and for the outcome until ctx ends.
 func (c *Conn) Send(ctx context.Context, address string, message []byte) (outcome amqp.Raw, err error) {
 	e, err := c.wire.attach(ctx, newUUID(), amqp.RoleSender, amqp.Source{}, amqp.Target{Address: amqp.Some(address)})
+	defer c.wire.detach(e)
 	if err == nil {
-		outcome, err = c.wire.send(ctx, e, message)
+		err = c.wire.await(ctx, e, func() bool { return e.link.Credit() > 0 })
 	}
-	c.wire.detach(e)
+	if err != nil {
+		return nil, NotSentError{wrapDetach(err, "sender to %s", address)}
+	}
+	outcome, err = c.wire.send(ctx, e, message)
 	return outcome, wrapDetach(err, "sender to %s", address)
 }
 

@@ -116,11 +116,16 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	defer l.mu.Unlock()
 	began := time.Now()
 	state, err := l.conn.Send(ctx, q.Address, m.Append(nil))
+	_, notSent := errors.AsType[client.NotSentError](err)
+	timedOut := errors.Is(err, context.DeadlineExceeded)
 	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		writeUncertain(w, http.StatusGatewayTimeout, "no credit or outcome from "+q.Address+": it has no receiver that accepts messages, or its queue is full or unavailable")
+	case timedOut && notSent:
+		writeError(w, http.StatusGatewayTimeout, "the message was not sent, because "+q.Address+" gave no credit: it has no receiver that accepts messages, or its queue is full or unavailable")
 		return
-	case err != nil && !isRefusal(err, l.conn):
+	case timedOut:
+		writeUncertain(w, http.StatusGatewayTimeout, "the message was sent, but "+q.Address+" gave no outcome")
+		return
+	case err != nil && !notSent && !isRefusal(err, l.conn):
 		writeUncertain(w, http.StatusBadGateway, cmp.Or(conditionText(err), err.Error()))
 		return
 	case err != nil:

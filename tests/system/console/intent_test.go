@@ -119,4 +119,11 @@ func TestConsoleSendsWhatItShows(t *testing.T) {
 		c.manage(`{operation: "READ", type: "listener", name: "strict"}`)
 		c.waitFor("rejectUndelivered: no", "reply.rejectUndelivered === false")
 	})
+
+	c.run("an address without a receiver", "addresses", func(c *console) {
+		c.typeInto("address", "nobody")
+		c.push("Publish message")
+		c.waitIn(".publish [role=status]", "the message was not sent")
+		c.waitCount(".unanswered", 0)
+	})
 }
