@@ -54,11 +54,13 @@ func TestConsoleActsOnOneMessage(t *testing.T) {
 	c.click("Replay message…")
 	c.confirm("Replay the message", "message #28 of queue dead of the broker on router B to queue jobs")
 	c.waitFor("the focus on the report", `document.activeElement.innerText == "Replayed message #28."`)
+	c.waitCount(".message", 2) // the replayed message is open, and has the same buttons
 	c.openMessage("job 29")
 	c.click("Move message…")
 	c.fill("to", "parked")
 	c.confirm("Move the message", "#30")
 	c.waitText("Moved message #30 to parked.")
+	c.waitCount(".message", 1)
 	c.openMessage("job 28")
 	c.click("Delete message…")
 	c.confirm("Delete the message", "#29")
