@@ -126,4 +126,12 @@ func TestConsoleSendsWhatItShows(t *testing.T) {
 		c.waitIn(".publish [role=status]", "the message was not sent")
 		c.waitCount(".unanswered", 0)
 	})
+
+	c.run("a receiver that gives no outcome", "addresses", func(c *console) {
+		attachReceiver(n, "A", "mute", "silence", 1)
+		c.typeInto("address", "silence")
+		c.push("Publish message")
+		c.waitIn(".publish [role=status]", "gave no outcome")
+		c.waitIn(".unanswered", "Publish a message to silence")
+	})
 }

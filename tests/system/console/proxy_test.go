@@ -191,7 +191,12 @@ func TestConsoleBehindAReverseProxy(t *testing.T) {
 		c.waitText("Router B is unreachable")
 		c.waitIn("dialog [role=alert]", "may have happened")
 		c.waitValue("count", "2")
-		c.waitIn(".publish [role=status]", "may have")
+		// The message leaves only if its link gets credit although B is frozen.
+		c.waitIn(".publish [role=status]")
+		status := evaluate[string](c, `document.querySelector(".publish [role=status]").innerText`)
+		if !strings.Contains(status, "may have") && !strings.Contains(status, "was not sent") {
+			c.t.Errorf("the publish says %q, want that it may have happened or was not sent", status)
+		}
 		c.waitValue("body", "in the cold")
 	})
 }
