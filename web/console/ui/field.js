@@ -4,7 +4,7 @@ import { html } from "htm/preact";
 
 /**
  * @typedef {{name: string, type: string, enum?: string[], default?: unknown, required?: boolean, create?: boolean, update?: boolean,
- *   secret?: boolean, description: string}} Attribute formItem in schema.go
+ *   secret?: boolean, url?: boolean, description: string}} Attribute formItem in schema.go
  */
 
 /** @param {unknown} value */
@@ -14,13 +14,16 @@ export function textOf(value) {
   return typeof value === "object" ? JSON.stringify(value) : String(value);
 }
 
-/** The default of durable depends on the broker, so it has three choices. @param {Attribute} attribute */
-const choicesOf = (attribute) => (attribute.name === "durable" ? ["yes", "no"] : attribute.enum);
+/** A boolean is no check box, because an unset attribute may mean neither yes nor no. @param {Attribute} attribute */
+const choicesOf = (attribute) => (attribute.type === "boolean" ? ["yes", "no"] : attribute.enum);
 
-/** The text of an untouched field. A text field shows its default only as a placeholder. @param {Attribute} attribute @param {unknown} value */
-export function initialTextOf(attribute, value) {
-  if (choicesOf(attribute)) return textOf(value ?? attribute.default);
-  return textOf(attribute.type === "boolean" ? (value ?? attribute.default ?? false) : value);
+/** The text of an untouched field. An unset attribute has none, unless a choice is required. @param {Attribute} attribute @param {unknown} value */
+export const initialTextOf = (attribute, value) => textOf(attribute.required && choicesOf(attribute) ? (value ?? attribute.default) : value);
+
+/** The label of the choice that leaves an attribute unset. @param {Attribute} attribute */
+function unsetLabelOf(attribute) {
+  if (attribute.required) return "";
+  return attribute.default == null ? "default" : `default (${textOf(attribute.default)})`;
 }
 
 /**
@@ -36,6 +39,12 @@ export function valueOf({ type, secret }, typed) {
   return isGrouped ? text.replaceAll(",", "") : text;
 }
 
+/** The asterisks that the router shows for a URL's password or query (RedactURL in safetext), or what an edit has left of them. */
+const MASK = /\*{7}|:\*+@|\?\*/;
+
+/** Returns why a field's text must not be sent, or "". @param {Attribute} attribute @param {string} text */
+export const refusalOf = ({ name, url }, text) => (url && MASK.test(text) ? `The asterisks in ${name} only hide a password or query. Type the real one in their place.` : "");
+
 /** @param {{attribute: Attribute, text: string, change: (text: string) => void, refusal: string}} props */
 export function Field({ attribute, text, change, refusal }) {
   const { name, type } = attribute;
@@ -45,10 +54,8 @@ export function Field({ attribute, text, change, refusal }) {
   const editable = { ...marks, required: attribute.required, value: text, oninput: (/** @type {{currentTarget: HTMLInputElement}} */ e) => change(e.currentTarget.value) };
   let input;
   if (choices) {
-    input = html`<select ...${editable}>${attribute.default == null && html`<option value="">${attribute.required ? "" : "default"}</option>`}${
+    input = html`<select ...${editable}><option value="">${unsetLabelOf(attribute)}</option>${
       [...new Set([...choices, text])].filter(Boolean).map((tag) => html`<option>${tag}</option>`)}</select>`;
-  } else if (type === "boolean") {
-    input = html`<input ...${marks} type="checkbox" checked=${text === "yes"} onchange=${(/** @type {{currentTarget: HTMLInputElement}} */ e) => change(textOf(e.currentTarget.checked))} />`;
   } else {
     input = html`<input ...${editable} inputmode=${type === "integer" ? "numeric" : "text"} type=${attribute.secret ? "password" : "text"} placeholder=${textOf(attribute.default)} />`;
   }
