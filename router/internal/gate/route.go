@@ -34,6 +34,9 @@ func (who Principal) CheckRoute(key address.Key) error {
 	if !who.hasLimitedRoutes() {
 		return nil
 	}
+	if who.Role == Client && who.Tenant == "" && len(words) > 0 && (words[0] == "#" || words[0] == "*" || strings.HasPrefix(words[0], "_")) {
+		return fmt.Errorf("the link route '%s' needs the right to change the router, because it matches the reply addresses of other clients", pattern)
+	}
 	if len(words) == 2 && words[1] == "#" && slices.Contains(singleAddresses, words[0]) {
 		words = words[:1]
 	}

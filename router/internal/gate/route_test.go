@@ -70,6 +70,10 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		{Principal{Rights: sourceList("site/*")}, in, "other/jobs", "'other/jobs' among the sources"},
 		{Principal{Rights: sourceList("jobs*"), Tenant: "acme.eu/"}, in, "acme.eu/jobs/#", ""},
 		{Principal{Rights: sourceList("jobs*"), Tenant: "acme/"}, in, "acme/#", "'*' among the sources"},
+		{Principal{Rights: sourceList("*")}, in, "#", "the right to change the router"},
+		{Principal{Rights: sourceList("*")}, in, "*/0/#", "the right to change the router"},
+		{Principal{Rights: sourceList("*")}, in, "_topo/#", "the right to change the router"},
+		{Principal{Rights: sourceList("*")}, in, "jobs/#", ""},
 		{Principal{Rights: sourceList("jobs*"), IsManager: true}, in, "#", ""},
 	} {
 		err := tt.who.CheckRoute(address.RouteKey(tt.sends, tt.pattern))
