@@ -18,7 +18,7 @@ func (c *Conn) Send(ctx context.Context, address string, message []byte) (outcom
 	e, err := c.wire.attach(ctx, newUUID(), amqp.RoleSender, amqp.Source{}, amqp.Target{Address: amqp.Some(address)})
 	defer c.wire.detach(e)
 	if err == nil {
-		err = c.wire.await(ctx, e, func() bool { return e.link.Credit() > 0 })
+		err = c.wire.awaitCredit(ctx, e)
 	}
 	if err != nil {
 		return nil, NotSentError{wrapDetach(err, "sender to %s", address)}

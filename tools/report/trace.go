@@ -182,7 +182,10 @@ func (t *traceResult) sendTestMessage(ctx context.Context, s *survey, before *ad
 	start := time.Now()
 	outcome, err := send(ctx, t.address)
 	took := time.Since(start)
-	switch {
+	switch _, isUnsent := errors.AsType[client.NotSentError](err); {
+	case err != nil && !isUnsent:
+		t.sent = "The test message was sent, but got no outcome, so a receiver may have it. For the cause, run: " + t.opts.stepText(whyStep(t.address))
+		return
 	case errors.Is(err, context.DeadlineExceeded):
 		t.sent = "The test message was not delivered: there is no credit for it. For the cause, run: " + t.opts.stepText(whyStep(t.address))
 		return

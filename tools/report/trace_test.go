@@ -1,6 +1,7 @@
 package report
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -30,5 +31,13 @@ func TestPaths(t *testing.T) {
 		if got := strings.TrimSpace(fmt.Sprint(strings.Join(hops, " "), " ", cost)); got != tt.want {
 			t.Errorf("from %s to %s it goes %q, want %q", tt.from, tt.to, got, tt.want)
 		}
+	}
+}
+
+func TestMessageWithoutAnOutcomeMayBeDelivered(t *testing.T) {
+	r := traceResult{address: "a"}
+	r.sendTestMessage(t.Context(), nil, nil, func(context.Context, string) (string, error) { return "", context.DeadlineExceeded })
+	if !strings.Contains(r.sent, "a receiver may have it") {
+		t.Errorf("the result is %q", r.sent)
 	}
 }

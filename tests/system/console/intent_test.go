@@ -36,6 +36,20 @@ func TestConsoleSendsWhatItShows(t *testing.T) {
 		c.waitText("No waiting message matches")
 	}
 
+	c.run("a refusal after Back", "queues?queue=jobs", func(c *console) {
+		c.click("Messages")
+		c.waitIn(".browser")
+		c.waitFor("a slow link", `(f => window.fetch = (u, o) => o.body?.includes("PURGE") ? new Promise(r => window.release = r).then(() => (window.fetch = f)(u, o)) : f(u, o))(fetch)`)
+		c.push("Purge…")
+		c.fill("selector", "n = = 7")
+		c.push("Purge messages")
+		c.waitFor("the request", "window.release")
+		c.back()
+		c.waitCount("dialog", 0)
+		c.waitFor("the answer", "(release(), true)")
+		c.waitIn(".unanswered[role=alert]", "This action was refused")
+		c.push("Dismiss")
+	})
 	c.run("a search after a cut-off purge", "queues?queue=jobs&view=messages", func(c *console) {
 		c.waitCount(".message", 10)
 		proxy.loseRequest("PURGE", badGateway)

@@ -5,7 +5,7 @@ import { isUncertain } from "./api.js";
 import { keep, recall, useKept } from "./kept.js";
 import { randomId } from "./model.js";
 
-/** @typedef {{id: string, description: string}} Attempt */
+/** @typedef {{id: string, description: string, refusal?: string}} Attempt */
 
 const KEY = "unanswered actions";
 
@@ -41,8 +41,11 @@ export async function attempt(description, work) {
   }
 }
 
+/** Leaves a notice for a refusal that arrives after its dialog has closed. @param {string} description @param {string} refusal */
+export const noteLateRefusal = (description, refusal) => update((attempts) => [...attempts, { id: randomId(), description, refusal }]);
+
 export function Unanswered() {
   const [attempts] = useKept(KEY, /** @type {Attempt[]} */ ([]));
-  return attempts.filter((a) => !waiting.has(a.id)).map(({ id, description }) => html`<div key=${id} class="unanswered verdict busy" role="status">
-    <p><b>This action was cut off, and may have happened:</b> ${description}</p><button onclick=${() => forget(id)}>Dismiss</button></div>`);
+  return attempts.filter((a) => !waiting.has(a.id)).map(({ id, description, refusal }) => html`<div key=${id} class=${`unanswered verdict ${refusal ? "bad" : "busy"}`} role=${refusal ? "alert" : "status"}>
+    <p><b>${refusal ? `This action was refused (${refusal}):` : "This action was cut off, and may have happened:"}</b> ${description}</p><button onclick=${() => forget(id)}>Dismiss</button></div>`);
 }

@@ -6,7 +6,7 @@ import { isUncertain } from "./api.js";
 import { count, rate } from "./format.js";
 import { Verdict } from "./parts.js";
 import { useStepAndSearch } from "./route.js";
-import { attempt } from "./unanswered.js";
+import { attempt, noteLateRefusal } from "./unanswered.js";
 
 /** @import { ComponentChildren } from "preact" */
 
@@ -98,12 +98,16 @@ function Confirmation({ label, confirm, work, danger, disabled, children, typed,
     event.preventDefault();
     event.stopPropagation(); // the button may be part of another form
     const form = new FormData(event.currentTarget);
+    const description = event.currentTarget.querySelector("p")?.innerText ?? label;
     setState("busy");
     setError("");
     try {
-      finish(await attempt(event.currentTarget.querySelector("p")?.innerText ?? label, () => work(form)));
+      finish(await attempt(description, () => work(form)));
     } catch (refusal) {
-      if (!dialog.current) return finish(`${label}: ${messageOf(refusal)}`); // the user has gone back while waiting
+      if (!dialog.current) { // the user has gone back while waiting
+        if (!isUncertain(refusal)) noteLateRefusal(description, messageOf(refusal));
+        return;
+      }
       if (isUncertain(refusal)) typed.current = form;
       setError(messageOf(refusal));
       setState(isUncertain(refusal) ? "cut off" : "asking");
