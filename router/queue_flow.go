@@ -77,6 +77,8 @@ type brokerFlow struct {
 	private    bool // the link leads to an external broker
 	revocation revocation
 
+	takesStamps atomic.Bool // a copy of store.TakesStamps for the sender's reader, which uses the link while it attaches
+
 	forwarder string // on the last hop from a queue with forwardTo to its target, the id of that queue's router; otherwise ""
 
 	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and
