@@ -119,8 +119,8 @@ const (
 	maxField         = 256
 	fingerprintBytes = 4096
 	maxProperties    = 1024
-	maxDecodedBody   = 4096     // of a body that is neither text nor binary
-	maxDecodedMap    = 16 << 10 // of the application properties
+	maxDecodedBody   = 4096     // the most bytes that are decoded of a body that is neither text nor binary
+	maxDecodedMap    = 16 << 10 // the most bytes that are decoded of the application properties
 )
 
 // Cut returns a client's text as valid UTF-8 that fits a field of a line.

@@ -25,7 +25,7 @@ type routerSettings struct {
 	owners      []compare.Owner
 	readAt      time.Time
 	pollsToSkip int
-	serial      int64    // of the shared file
+	serial      int64    // the serial of the shared file
 	roster      []string // the hubs and sites that the shared file lists
 }
 

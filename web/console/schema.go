@@ -25,7 +25,7 @@ type formItem struct {
 	Create      bool     `json:"create,omitempty"`
 	Update      bool     `json:"update,omitempty"`
 	Secret      bool     `json:"secret,omitempty"`
-	URL         bool     `json:"url,omitempty"` // its password and query are secrets
+	URL         bool     `json:"url,omitempty"` // the value is a URL, whose password and query are secrets
 	Description string   `json:"description"`
 }
 

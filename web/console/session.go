@@ -35,7 +35,7 @@ type session struct {
 	// Two connections, so that waiting for a message blocks no other request.
 	manage, messages exclusiveConn
 
-	taps    tapSlots // their links are on the connection of manage
+	taps    tapSlots // the session's taps, whose links are on the connection of manage
 	actions recentActions
 
 	lastUsed time.Time // time of the last request; guarded by sessionTable.mu

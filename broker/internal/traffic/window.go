@@ -27,7 +27,7 @@ type Arrivals struct{ Offered, Refused, Duplicates, Unmatched int32 }
 // that their dead-letter or expiry queue has refused, and Stale those that had expired on arrival.
 type Departures struct {
 	Delivered, Rejected, Expired, Displaced, Lost, Stale int32
-	RejectedDropped, ExpiredDropped                      int32 // those of Rejected and Expired for which the queue had no address
+	RejectedDropped, ExpiredDropped                      int32 // the rejected and the expired messages that the queue has dropped for want of an address
 }
 
 func (t Counts) minus(u Counts) Counts {

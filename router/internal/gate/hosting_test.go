@@ -85,8 +85,9 @@ func TestHostingIsARightOfItsOwn(t *testing.T) {
 	} {
 		c := restrictedEdge(&tt.rights)
 		mayRoute := func(sends bool, p address.Pattern) bool { return c.CheckRoute(address.RouteKey(sends, p)) == nil }
-		got := fmt.Sprint(c.MayHaveLinks("E:b", "q"), c.MayHaveLinks("E:b", "q::s"), mayRoute(true, "q"), mayRoute(false, "q"))
-		if got != tt.want || mayRoute(true, "$coordinator/#") {
+		got := fmt.Sprint(c.MayHaveLinks("E:b", "q"), c.MayHaveLinks("E:b", "q::s"), c.MayServeRoute("q", true), c.MayServeRoute("q", false))
+		routes := fmt.Sprint(mayRoute(true, "q"), mayRoute(false, "q"))
+		if got != tt.want || !strings.HasSuffix(got, routes) || mayRoute(true, "$coordinator/#") {
 			t.Errorf("got %s, want %s", got, tt.want)
 		}
 	}

@@ -42,7 +42,7 @@ func (who Principal) CheckRoute(key address.Key) error {
 	}
 	own := address.Pattern(strings.Join(words, "."))
 	takesUnsubscribes := !sends && address.ShapeOfPattern(own).Meets(address.ShapeOfName(queuelink.AnyTopic))
-	if takesUnsubscribes { // that needs the address among the sources, as it does for the client
+	if takesUnsubscribes { // a route that takes unsubscribe requests needs their address among the sources, as a client does
 		if err := who.checkRouted(pattern, queuelink.AnyTopic, true); err != nil || own == queuelink.AnyTopic {
 			return err
 		}
