@@ -11,10 +11,14 @@ func onlyAStopExplains(s *Send, causes []*Fault) bool {
 }
 
 // isReportedLost reports whether a stop of the sender's router may have counted s in its log. Each stop excuses as many messages as it
-// has reported, and only if another fault has kept it from storing them.
+// has reported, and only if another fault has kept it from storing them. A message that was lost with an earlier process of the router
+// is not in the count of a later one.
 func (c *checker) isReportedLost(s *Send, causes []*Fault) bool {
 	for _, f := range causes {
 		if c.reportedBy[s] != nil || !f.has(RouterLost, s.route()) || len(c.faultsBetween(f.Start, f.Struck)) < 2 {
+			continue
+		}
+		if slices.ContainsFunc(causes, func(g *Fault) bool { return g.has(RouterLost, s.route()) && s.Sent < g.Start && g.Start < f.Start }) {
 			continue
 		}
 		excused := 0
