@@ -74,6 +74,13 @@ func TestLinkRouteLiesWithinTheRights(t *testing.T) {
 		{Principal{Rights: sourceList("*")}, in, "*/0/#", "the right to change the router"},
 		{Principal{Rights: sourceList("*")}, in, "_topo/#", "the right to change the router"},
 		{Principal{Rights: sourceList("*")}, in, "jobs/#", ""},
+		{Principal{}, in, "#", "the right to change the router"},
+		{Principal{}, out, "*/0/#", "the right to change the router"},
+		{Principal{}, in, "_edge/#", "the right to change the router"},
+		{Principal{}, in, "_$temp/#", "the right to change the router"},
+		{Principal{}, in, "_jobs/#", ""},
+		{Principal{}, in, "jobs/#", ""},
+		{Principal{IsManager: true}, in, "#", ""},
 		{Principal{Rights: sourceList("jobs*"), IsManager: true}, in, "#", ""},
 	} {
 		err := tt.who.CheckRoute(address.RouteKey(tt.sends, tt.pattern))
