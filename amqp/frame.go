@@ -64,6 +64,20 @@ func ParseFrameHeader(b []byte, maxFrameSize uint32) (h FrameHeader, ok bool, er
 	return h, true, nil
 }
 
+// PlainPrefix returns the number of bytes before the first block in b, which starts with a frame or
+// a block. Two routers may agree to pack frames into blocks. A block starts with a set bit, which in
+// a frame would mean a size of 2 GiB.
+func PlainPrefix(b []byte) (n int) {
+	for n < len(b) && b[n] < 0x80 {
+		h, ok, _ := ParseFrameHeader(b[n:], uint32(len(b)-n))
+		if !ok { // incomplete or malformed, which the engine finds too
+			return len(b)
+		}
+		n += int(h.Size)
+	}
+	return n
+}
+
 // AppendFrame appends a frame. A nil p gives an empty frame, which serves as a heartbeat (AMQP 1.0 part 2 §2.4.5).
 func AppendFrame(b []byte, typ uint8, channel uint16, p Performative) []byte {
 	start := len(b)

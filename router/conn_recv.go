@@ -9,6 +9,7 @@ import (
 	"qdrouter/internal/tap"
 	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/deflate"
+	"qdrouter/router/internal/heads"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -36,6 +37,7 @@ type connReader struct {
 	joining      inPlaceMessage
 	sparePartial *partialDelivery
 	inflater     *deflate.Reader // decompresses the input; nil until the peer sends a compressed block
+	expander     *heads.Decoder  // restores shortened frames; nil unless the peer shortens them
 
 	lastAttachTurn *attachTurn
 	congestedBytes int       // output that this reader has added to congested connections since it last waited

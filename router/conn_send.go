@@ -1,7 +1,6 @@
 package router
 
 import (
-	"encoding/binary"
 	"fmt"
 	"sync"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"qdrouter/router/internal/deflate"
 	"qdrouter/router/internal/external"
 	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/heads"
 	"qdrouter/router/internal/meter"
 	"qdrouter/router/internal/outbox"
 )
@@ -67,6 +67,8 @@ type lockedConn struct {
 
 	interceptors interceptors
 	deflater     *deflate.Writer // compresses output; nil without compression; used by the goroutine that is writing
+	shortener    *heads.Encoder  // shortens output; nil unless the peer has agreed; used by the goroutine that is writing
+	omitted      int             // the bytes that shortener has taken off the buffer that is being written
 
 	// Fair queueing, round-trip timing and usage metering. All are nil unless the peer is a router.
 	fair  *fairOutput
@@ -139,6 +141,9 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 		lc.writingBytes = len(out)
 		sink := lc.nextSink(b.now)
 		lc.unlock()
+		if !urgent {
+			out = lc.shorten(out)
+		}
 		size := len(out)
 		out, n, err := lc.tryWrite(sink, out)
 		if err == nil && n < len(out) {
@@ -188,7 +193,8 @@ func (lc *lockedConn) refill(written int, waited time.Duration, b *batch) {
 	lc.output.written = lc.output.taken
 	if lc.fair != nil {
 		written = lc.wireSize(written)
-		lc.fair.batch.Wrote(written, waited)
+		lc.fair.batch.Wrote(written+lc.omitted, waited) // the batch limits the frames before they are shortened
+		lc.omitted = 0
 		lc.meterBytes(written, b.now)
 		lc.fair.batch.Age(b.now)
 		lc.slow.writtenAt = b.now
@@ -255,10 +261,10 @@ const writePieceSize = 16 << 10
 // a neighbour lost if it does not hear from it in time, however slow the network is.
 func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
 	c.loss.fitUnsent()
-	end := 0 // always a frame boundary in out
+	end := 0 // always the end of a frame or block in out
 	for n < len(out) {
 		for end < len(out) && end < n+writePieceSize {
-			end += int(binary.BigEndian.Uint32(out[end:]))
+			end += heads.Size(out[end:])
 		}
 		if _, err := sink.Write(out[n:end]); err != nil {
 			return err

@@ -42,7 +42,7 @@ func TestOpen(t *testing.T) {
 		desired := symbols("ANONYMOUS-RELAY", "qd.streaming-links")
 		offered := desired
 		if tt.name == "edge" { // QUEUE 2.4
-			offered = append(slices.Clone(desired), "qd.queue-lists", "qd.client-ids", "qd.private-links", "qd.tracked-presettled", "qd.sites", "qd.deflate")
+			offered = append(slices.Clone(desired), "qd.queue-lists", "qd.client-ids", "qd.private-links", "qd.tracked-presettled", "qd.sites", "qd.short-heads", "qd.deflate")
 		}
 		if !slices.Equal(o.OfferedCapabilities.Symbols(), offered) || !slices.Equal(o.DesiredCapabilities.Symbols(), desired) {
 			t.Errorf("%s: offers %v and desires %v", tt.name, o.OfferedCapabilities.Symbols(), o.DesiredCapabilities.Symbols())

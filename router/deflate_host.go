@@ -62,15 +62,18 @@ func (lc *lockedConn) wireSize(written int) int {
 }
 
 // inputFromRouter implements Input for a peer router, which may switch from plain frames to
-// compressed blocks.
+// compressed blocks, or shorten its frames.
 func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 	if c.reader.inflater != nil {
 		return c.inputBlocks(buf)
 	}
+	if c.remote.Load().shortensHeads {
+		return c.inputShortened(buf)
+	}
 	if c.hasOpened() && !c.remote.Load().compresses {
 		return c.inputFrames(buf)
 	}
-	plain := deflate.PlainPrefix(buf)
+	plain := amqp.PlainPrefix(buf)
 	n, err := c.inputFrames(buf[:plain])
 	if err != nil || plain == len(buf) {
 		return n, err

@@ -154,6 +154,7 @@
 //   - fair and window, for slow and long links between routers: lockedConn.fair, outLink.fair and
 //     inLink.window
 //   - deflate, for compression between routers: lockedConn.deflater and connReader.inflater
+//   - heads, for what repeats in the frames between routers: lockedConn.shortener and connReader.expander
 //   - slow, for slow consumers: lockedConn.slow, outLink.stall and outLink.response
 //   - exchange, waypoint and join: core.exchanges, core.waypoints and core.join
 //

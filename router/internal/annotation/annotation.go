@@ -123,6 +123,27 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 	}
 }
 
+// RouterBytes returns how many bytes at the end of an annotations map are the routers' entries, and
+// how many of those are the entries from the ingress on. hasUsers reports that anything precedes them.
+func RouterBytes(section amqp.Raw) (own, path int, hasUsers bool) {
+	it, err := amqp.IterMap(section)
+	if err != nil {
+		return 0, 0, true
+	}
+	for k, v, ok := it.Next(); ok; k, v, ok = it.Next() {
+		key := SymbolText(k)
+		if !isRouterKey(key) {
+			own, path, hasUsers = 0, 0, true
+			continue
+		}
+		own += len(k) + len(v)
+		if path > 0 || string(key) == KeyIngress {
+			path += len(k) + len(v)
+		}
+	}
+	return own, path, hasUsers
+}
+
 // isRouterKey reports whether an entry belongs to the routers. Other keys with the prefix are the
 // user's. The class key and the bare prefix are obsolete (RT F82).
 func isRouterKey(key []byte) bool {

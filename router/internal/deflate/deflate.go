@@ -189,19 +189,6 @@ func (w *Writer) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// PlainPrefix returns the number of bytes before the first block in b, which starts with a frame or
-// a block.
-func PlainPrefix(b []byte) (n int) {
-	for n < len(b) && b[n] < isBlock>>8 {
-		h, ok, _ := amqp.ParseFrameHeader(b[n:], uint32(len(b)-n))
-		if !ok { // incomplete or malformed, which the engine finds too
-			return len(b)
-		}
-		n += int(h.Size)
-	}
-	return n
-}
-
 // A Reader decodes the blocks of one connection. The zero value is ready to use.
 type Reader struct {
 	history history

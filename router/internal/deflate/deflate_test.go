@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"qdrouter/amqp"
 )
 
 // A fullSink often takes only a part of a TryWrite.
@@ -155,7 +157,7 @@ func FuzzInput(f *testing.F) {
 	const heartbeat = "\x00\x00\x00\x08\x02\x00\x00\x00"
 	f.Add(append([]byte(heartbeat), blockOf(&Writer{}, strings.Repeat(heartbeat, 50))...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		new(Reader).Input(b[PlainPrefix(b):], func(data []byte) (int, error) {
+		new(Reader).Input(b[amqp.PlainPrefix(b):], func(data []byte) (int, error) {
 			if len(data) > maxBlock {
 				t.Fatalf("a block has %d bytes", len(data))
 			}

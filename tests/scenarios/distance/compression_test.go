@@ -14,7 +14,7 @@ import (
 	. "qdrouter/tests/internal/testbed"
 )
 
-// The tests in this file cover RT F90b and CFG L15c.
+// The tests in this file cover RT F90b, RT F90c and CFG L15c.
 
 // digits returns text that compresses to about half.
 func digits(size int) string {
@@ -52,8 +52,8 @@ func TestRequestBesideCompressedBulk(t *testing.T) {
 	}
 }
 
-// withoutCompression returns a port that leads to another, and hides the capability for compression in both directions.
-func withoutCompression(t *Simulation, to int) int {
+// withoutCapability returns a port that leads to another, and hides a capability in both directions.
+func withoutCapability(t *Simulation, to int, capability string) int {
 	port := t.FreePort()
 	ln, err := t.Network.Host("relay").Listen(fmt.Sprint("127.0.0.1:", port))
 	if err != nil {
@@ -67,7 +67,7 @@ func withoutCompression(t *Simulation, to int) int {
 			if err != nil {
 				return
 			}
-			w.Write(bytes.ReplaceAll(b[:n], []byte("qd.deflate"), []byte("qd.unknown")))
+			w.Write(bytes.ReplaceAll(b[:n], []byte(capability), []byte(strings.ToUpper(capability))))
 		}
 	}
 	go func() {
@@ -103,7 +103,7 @@ func TestCompressionIsNegotiated(t *testing.T) {
 					connector["websocketPath"] = "/"
 				}
 				if c.older {
-					connector["port"] = withoutCompression(t, port)
+					connector["port"] = withoutCapability(t, port, "qd.deflate")
 				}
 				site.Sections = append(site.Sections, Section("connector", connector))
 				Start(hub, site)
@@ -124,6 +124,57 @@ func TestCompressionIsNegotiated(t *testing.T) {
 						t.Errorf("%s shows %v, want %s", r.ID, got, want)
 					}
 				}
+			})
+		}
+	}
+}
+
+func TestShortHeadsAreNegotiated(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ websocket, older, refusesCompression bool }{
+		"default": {}, "WebSocket": {websocket: true}, "no compression": {refusesCompression: true}, "older": {older: true},
+	} {
+		for _, mode := range []string{"edge", "interior"} {
+			Simulated(t, name+"/"+mode, func(t *Simulation) {
+				hub, site := Interior(t, "H", QueueSection("q")), NewRouter(t, "S", mode, nil)
+				port := hub.Listen(Attributes{"role": site.Role(), "http": c.websocket, "refuseCompression": c.refusesCompression})
+				connector := Attributes{"role": site.Role(), "port": port}
+				if c.websocket {
+					connector["websocketPath"] = "/"
+				}
+				if c.older {
+					connector["port"] = withoutCapability(t, port, "qd.short-heads")
+				}
+				site.Sections = append(site.Sections, Section("connector", connector))
+				Start(hub, site)
+				site.AwaitOnline(hub)
+				wireBytes := func() (n int64) {
+					for _, row := range site.Query(t, "connection", "wireBytes") {
+						if bytes, ok := row["wireBytes"].(int64); ok {
+							n += bytes
+						}
+					}
+					return n
+				}
+				const count = 200
+				in, out := hub.Connect(t).Receiver("news"), site.Connect(t).Sender(Named, "news")
+				in.Grant(count)
+				out.AwaitCredit()
+				before := wireBytes()
+				var news []string
+				out.Conn.Batch(func() {
+					for i := range count {
+						news = append(news, fmt.Sprintf("%0100d", i))
+						out.Send(Text(news[i]))
+					}
+				})
+				in.Expect(news...)
+				if each := (wireBytes() - before) / count; (each < 135) == c.older {
+					t.Errorf("a message of 100 bytes takes %d", each)
+				}
+				bodies := []string{"m", digits(5000), "n", digits(300_000), "o"}
+				site.Publish("q", bodies...)
+				site.Consume("q", nil, bodies...)
 			})
 		}
 	}
