@@ -56,6 +56,7 @@ func (t *topic) awaitTurn(k *core, n *node) {
 		t.hasJob = false
 		n.parked.unpark(k, n) // the next job starts before this one ends
 		n.schedule(k)
+		t.continueBurst(k)
 	})
 }
 
@@ -98,6 +99,7 @@ func (t *topic) publishMatch(k *core, y yielder, n *node, x *match) bool {
 	done, _ := p.unparkOldest(k, n)
 	x.inJob = false
 	if x.admitted {
+		t.holdForBurst(k, n, x.matched)
 		t.proposeCopies(k, y, n, x, accept)
 	}
 	return done

@@ -65,7 +65,9 @@ func TestMemoryCredit(t *testing.T) {
 
 // TestMemoryFull: without free memory, a message that would be queued is refused, and the reason is reported to the client and the
 // operator. Messages that are forwarded at once are not affected, and consumers with a small backlog still get messages.
-func TestMemoryFull(t *testing.T) {
+func TestMemoryFull(t *testing.T) { synctest.Test(t, testMemoryFull) } // in real time, a busy machine would make the consumer count as stopped
+
+func testMemoryFull(t *testing.T) {
 	g := memoryRig(t, 1<<20)
 	hoarder := g.peer(nil).receiver("slow", 0)
 	for range 2 { // before memory is scarce, so both have their credit
@@ -95,6 +97,7 @@ func TestMemoryFull(t *testing.T) {
 	}
 	var f Failure
 	eventually(t, "the failure is recorded", func() bool {
+		time.Sleep(10 * time.Millisecond) // lets the virtual time pass
 		all := g.r.Failures().Recent
 		i := slices.IndexFunc(all, func(f Failure) bool { return f.What == incident.MessagesRefused })
 		if i >= 0 {
