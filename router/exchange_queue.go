@@ -84,6 +84,9 @@ func (in *inLink) ensureQueueCopies() *queueCopies {
 	return in.queueCopies
 }
 
+// isOfExchange reports whether the link is that of a queueCopies, and so carries an exchange's copies.
+func (in *inLink) isOfExchange() bool { return in.sess != nil && in.sess.queueCopies != nil }
+
 // feedsQueue reports whether a next hop is an embedded queue or topic.
 func (v *exchangeView) feedsQueue(r *Router) bool {
 	v.compiled.Do(v.compile)

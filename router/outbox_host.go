@@ -143,7 +143,7 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 	bl.inBatch++
 	bl.out.load.Add(1)
 	if k.Via() == nil {
-		bl.countDelivery(s.work)
+		bl.countDelivery(k.IsCopy(), s.work)
 	}
 	o := s.work.addTransfer(bl.out.conn)
 	o.out = bl.out

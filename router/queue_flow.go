@@ -476,7 +476,7 @@ func (qe *queueEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 func (r *Router) composeForQueue(m *message, o *outTransfer, b *batch) {
 	o.via = m.via
 	o.tag = m.tag
-	m.via.countDelivery(b)
+	m.via.countDelivery(m.in.isOfExchange(), b)
 	if m.enlisted != nil && o.copy != nil {
 		o.copy.state = m.enlisted.Accepted() // reportLoss needs this state if the broker link ends
 	}
@@ -497,8 +497,9 @@ func (m *message) strippedParts(b *batch) [3][]byte {
 
 // countDelivery counts a message for the queue's address: as ingress at the sender's router, and as
 // egress at the consumer's router. A client's own link to an external broker increments the same
-// counters as an autolink would.
-func (x *brokerFlow) countDelivery(b *batch) {
+// counters as an autolink would. An exchange's copy is not a client's message: the exchange's
+// address has counted that.
+func (x *brokerFlow) countDelivery(isCopy bool, b *batch) {
 	if x.entry == nil {
 		return
 	}
@@ -506,7 +507,7 @@ func (x *brokerFlow) countDelivery(b *batch) {
 	from, to := x.in.conn, x.out.conn
 	if x.private && from.opts.Role == RoleRouteContainer {
 		x.entry.IngressRouteContainer.Add(1)
-	} else if from.servesClients() {
+	} else if from.servesClients() && !isCopy {
 		counts.queued++
 	}
 	if x.private && to.opts.Role == RoleRouteContainer {

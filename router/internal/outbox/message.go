@@ -158,6 +158,9 @@ func (k *Message) own() {
 	k.buffer.sender.Session.owned++
 }
 
+// IsCopy reports whether an exchange has made the message.
+func (k *Message) IsCopy() bool { return k.isCopy }
+
 // IsOwned reports whether the sender awaits no outcome, so that the router is responsible for the
 // message.
 func (k *Message) IsOwned() bool { return k.owned }
