@@ -382,7 +382,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	if out.first != nil {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
-	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
+	windowClosed, isRateLimited := queued > 0 && out.sess.s.OutWindow() == 0, out.rateLimited.Load()
 	a, qe := out.addr, out.queueEnd
 	unavailable := qe != nil && a != nil && len(qe.links) == 0 && !qe.attaching
 	lc.unlock()
@@ -396,15 +396,18 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	since := func(second uint32) time.Duration { return q.since(int64(second) * 1e9) }
 	full := (queued > 0 && credit == 0) || int64(unsettled) >= int64(out.capacity)
 	old := time.Duration(out.conn.r.stuckAfter()) * time.Second
+	isLate := unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= minBlockedTime))
 	switch {
-	case unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= minBlockedTime)):
+	case !isLate && (queued == 0 || since(queuedAt) < minBlockedTime):
+		return nil, 0
+	case isRateLimited: // the messages have aged in the link's queue, whatever its credit is now
+		return out.blockedByUplinkRate(), queued + unsettled
+	case isLate:
 		text := "%s has not settled %s, the oldest for %s"
 		if queued > 0 {
 			text += "; " + countMessages(queued, "waits", "wait") + " behind them"
 		}
 		return blockedByPeer(out, codeUnsettled, text, countMessages(unsettled, "", ""), problem.LongAge(since(sentAt))), queued + unsettled
-	case queued == 0 || since(queuedAt) < minBlockedTime:
-		return nil, 0
 	case credit > 0 && windowClosed:
 		return blockedByPeer(out, codeNotReading, "%s has given credit, but its session window (incoming-window) is closed; %s for it, the oldest for %s",
 			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued

@@ -151,3 +151,10 @@ func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
 	return &Blocked{Code: blockedRateLimit, Connection: o.ID, Router: r.opts.ID,
 		Text: fmt.Sprintf("The sender of user '%s' at %s is slowed by its rate limit: %s", cmp.Or(o.User, "anonymous"), o.Host, limit)}
 }
+
+// blockedByUplinkRate explains the backlog of an edge router's link that is rateLimited.
+func (out *outLink) blockedByUplinkRate() *Blocked {
+	interior := out.conn.ContainerID()
+	return &Blocked{Code: blockedRateLimit, Router: interior,
+		Text: fmt.Sprintf("Router %s has slowed edge router %s by a rate limit", interior, out.conn.r.opts.ID)}
+}

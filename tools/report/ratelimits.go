@@ -1,27 +1,9 @@
 package report
 
-import (
-	"slices"
-
-	"qdrouter/management/client"
-)
+import "qdrouter/management/client"
 
 // addedGroupSettings are the settings of a user group that --vhostgroups shows only if they are set, because 1.19 lacks them.
 var addedGroupSettings = []string{"tokenGroups", "maxMessagesPerSecond", "maxBytesPerSecond", "maxConnectionsPerSecond", "maxAttachesPerSecond"}
-
-// addIfSlowed records a slowed link that may concern other addresses than its own.
-func (n *snapshot) addIfSlowed(s *routerState, link row, at address) {
-	why, _ := s.blockedReason(link)
-	if why.code != codeRateLimit {
-		return
-	}
-	if at.text == "" {
-		n.slowedAnywhere = append(n.slowedAnywhere, why)
-	}
-	if who := s.peers[why.connection]; who.router && !slices.Contains(n.slowedEdges, who.container) {
-		n.slowedEdges = append(n.slowedEdges, who.container)
-	}
-}
 
 // noteSlowedSenders adds a note for each connection with a slowed sender whose address is not known, such as an anonymous one.
 func (d *diagnosis) noteSlowedSenders() {

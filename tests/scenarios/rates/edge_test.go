@@ -2,6 +2,7 @@ package rates
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -292,5 +293,44 @@ func TestDrainOfALimitedPeerEnds(t *testing.T) {
 		Start(r.Router, a, b)
 		time.Sleep(10 * time.Second)
 		check(t, r.Connect(t).Receiver("e"), r.Connect(t).Sender(Named, "e"))
+	})
+}
+
+// SEC 9.7: the edge router itself names the rate limit, so a diagnosis needs no matching sample of its interior router.
+func TestSlowedEdgeRouterIsNoOutageAtAnyMoment(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 50*time.Millisecond, func(t *Simulation) {
+		hub, site := Interior(t, "H", VhostPolicy), Edge(t, "E")
+		site.ConnectTo(hub.Group("sites", "edge", AnyAddress+`, "maxMessagesPerSecond": 100`))
+		Start(hub, site)
+		consumer := hub.Connect(t).Receiver("plain")
+		consumer.AcceptAll()
+		consumer.Grant(1_000_000)
+		sender := site.Connect(t).Sender(Named, "plain")
+		stop, stopped := make(chan struct{}), make(chan struct{})
+		go func() {
+			defer close(stopped)
+			for {
+				select {
+				case <-stop:
+					return
+				default:
+					sender.Send(Text("m"))
+				}
+			}
+		}()
+		defer func() { close(stop); <-stopped }()
+		consumer.Receive(1000)
+		for _, stall := range []time.Duration{0, 1500 * time.Millisecond, 3 * time.Second} {
+			thaw := t.Network.Block(simnet.Between(hub.ID, site.ID))
+			time.Sleep(stall)
+			thaw()
+			t.ExpectReport(hub, "doctor", "", "FAIL")
+			t.ExpectReport(site, "doctor", "", "FAIL")
+		}
+		reasons := fmt.Sprint(site.Query(t, "router.link", "blockedReason"))
+		if !strings.Contains(reasons, "Router H has slowed edge router E by a rate limit") || strings.Contains(reasons, "no-credit") || strings.Contains(reasons, "unsettled") {
+			t.Errorf("the site's links have the reasons %s, want only the rate limit", reasons)
+		}
 	})
 }
