@@ -141,6 +141,8 @@ var auxiliaryTypes = []EntityType{
 				Description: "authenticated user name of the peer"},
 			{Name: "where", Type: String, Wire: "string", Nullable: true, Head: "where",
 				Description: "configured host:port of the listener or connector"},
+			{Name: "forgotten", Type: Boolean, Wire: "boolean", Nullable: true,
+				Description: "for a router that was lost or has left: whether an operator has forgotten its brokers since"},
 		},
 	},
 }

@@ -6,27 +6,34 @@ import (
 	"qdrouter/router"
 )
 
-var eventColumns = columns[router.Event]{
-	"name":     func(e *router.Event) any { return "event/" + strconv.FormatUint(e.ID, 10) },
-	"identity": func(e *router.Event) any { return strconv.FormatUint(e.ID, 10) },
-	"type":     func(*router.Event) any { return longEvent },
-	"time":     func(e *router.Event) any { return e.Time.UTC().Format(eventTime) },
-	"count":    func(e *router.Event) any { return e.Count },
-	"what":     func(e *router.Event) any { return e.What },
-	"reason":   func(e *router.Event) any { return orNull(e.Reason) },
-	"address":  func(e *router.Event) any { return orNull(e.Address) },
-	"linkDir":  func(e *router.Event) any { return orNull(e.Direction) },
-	"linkName": func(e *router.Event) any { return orNull(e.Link) },
-	"connectionId": func(e *router.Event) any {
+// An eventRow is an event, with what has become of the router that it concerns.
+type eventRow struct {
+	router.Event
+	forgotten any // nil unless the event is a router's departure
+}
+
+var eventColumns = columns[eventRow]{
+	"name":     func(e *eventRow) any { return "event/" + strconv.FormatUint(e.ID, 10) },
+	"identity": func(e *eventRow) any { return strconv.FormatUint(e.ID, 10) },
+	"type":     func(*eventRow) any { return longEvent },
+	"time":     func(e *eventRow) any { return e.Time.UTC().Format(eventTime) },
+	"count":    func(e *eventRow) any { return e.Count },
+	"what":     func(e *eventRow) any { return e.What },
+	"reason":   func(e *eventRow) any { return orNull(e.Reason) },
+	"address":  func(e *eventRow) any { return orNull(e.Address) },
+	"linkDir":  func(e *eventRow) any { return orNull(e.Direction) },
+	"linkName": func(e *eventRow) any { return orNull(e.Link) },
+	"connectionId": func(e *eventRow) any {
 		if e.ConnectionID == 0 {
 			return nil
 		}
 		return strconv.FormatUint(e.ConnectionID, 10)
 	},
-	"host":      func(e *router.Event) any { return orNull(e.Host) },
-	"container": func(e *router.Event) any { return orNull(e.Container) },
-	"user":      func(e *router.Event) any { return orNull(e.User) },
-	"where":     func(e *router.Event) any { return orNull(e.Where) },
+	"host":      func(e *eventRow) any { return orNull(e.Host) },
+	"container": func(e *eventRow) any { return orNull(e.Container) },
+	"user":      func(e *eventRow) any { return orNull(e.User) },
+	"where":     func(e *eventRow) any { return orNull(e.Where) },
+	"forgotten": func(e *eventRow) any { return e.forgotten },
 }
 
 // eventTime is RFC 3339 with milliseconds, so that timestamps sort correctly as text.
@@ -34,5 +41,12 @@ const eventTime = "2006-01-02T15:04:05.000Z07:00"
 
 func eventRows(a *Agent, _ viewer) table {
 	all, _ := a.core.Events()
-	return &snapshot[router.Event]{all, eventColumns}
+	rows := make([]eventRow, len(all))
+	for i, e := range all {
+		rows[i].Event = e
+		if e.IsDeparture() {
+			rows[i].forgotten = a.core.IsForgottenSince(e.Container, e.Time)
+		}
+	}
+	return &snapshot[eventRow]{rows, eventColumns}
 }

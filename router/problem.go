@@ -157,7 +157,7 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		case e.What == incident.DuplicateRouter && r.pathsToEdge(e.Container) > 1:
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
 		case !isRecentLoss || reached || hasReturned[e.Container] || r.pathsToEdge(e.Container) > 0:
-		case e.ConnectionID != 0 && r.isForgottenSince(e.Container, e.Time):
+		case e.ConnectionID != 0 && r.IsForgottenSince(e.Container, e.Time):
 		case e.ConnectionID != 0:
 			lost(problem.Warning, e.Reason)
 		case known:
@@ -168,9 +168,9 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 	}
 }
 
-// isForgottenSince reports whether an operator has forgotten the brokers of a router since a time, and
+// IsForgottenSince reports whether an operator has forgotten the brokers of a router since a time, and
 // so does not expect it to return.
-func (r *Router) isForgottenSince(id string, since time.Time) (is bool) {
+func (r *Router) IsForgottenSince(id string, since time.Time) (is bool) {
 	r.callCore(func(co *core) { is = co.catalog.Lists().ForgottenAt(id) >= since.UnixMilli() })
 	return is
 }

@@ -59,7 +59,7 @@ func Rollout(ctx context.Context, open Open, agent string, opts Options, out io.
 		return err
 	}
 	entries := askEach(opts, s.routers, (*routerView).readRollout)
-	absent := slices.Concat(offlineRouters(s.routers, entries), readFleet(s.routers, entries, fleet{}).unreachable(), departedRouters(s.routers, entries))
+	missed := s.missedRouters(entries, readFleet(s.routers, entries, fleet{}))
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func Rollout(ctx context.Context, open Open, agent string, opts Options, out io.
 	for _, e := range entries {
 		listed[e.router] = true
 	}
-	for _, r := range slices.Concat(s.unreachable, absent) {
+	for _, r := range missed {
 		if !listed[r.id] {
 			listed[r.id], entries = true, append(entries, r.rolloutEntry())
 		}
@@ -134,38 +134,36 @@ func (p *routerView) askRollout() rolloutEntry {
 	return e
 }
 
-// offlineRouters returns the routers whose brokers are offline. A survey finds only the connected edge
-// routers, so a rollout would otherwise look complete while a site is away. entries has the answers of routers.
-func offlineRouters(routers []*routerView, entries []rolloutEntry) (all []unreachableRouter) {
-	for i, p := range routers {
-		if p.edge || entries[i].state >= rolloutUnsupported { // the query would make a site watch all brokers
+// missedRouters returns the routers that the survey could not reach, and then those that must be listed unless they have answered.
+// A survey finds only the connected edge routers, so a rollout would otherwise look complete while a site is away. entries has the
+// answers of the survey's routers.
+func (s *survey) missedRouters(entries []rolloutEntry, roster fleet) []unreachableRouter {
+	var witnesses []compare.Witness
+	for i, p := range s.routers {
+		if p.edge || entries[i].state >= rolloutUnsupported { // a query would make a site watch all brokers
 			continue
 		}
-		brokers, err := p.queryIfAllowed("knownBroker", "router", "online")
-		if err != nil {
-			continue
+		var w compare.Witness
+		if !slices.ContainsFunc(witnesses, func(w compare.Witness) bool { return w.KnownBrokers != nil }) { // each interior router knows them all
+			w.KnownBrokers = p.tableOrNil("knownBroker", compare.KnownBrokerAttributes)
 		}
-		for b := range brokers.all() {
-			if !b.isTrue("online") {
-				all = append(all, offline(b.text("router"))...)
-			}
+		if entries[i].serial > 0 {
+			w.Events = p.tableOrNil("event", compare.DepartureAttributes)
 		}
-		break
+		witnesses = append(witnesses, w)
 	}
-	return all
+	missed := slices.Clone(s.unreachable)
+	for _, id := range compare.Expected(slices.Concat(roster.hubs, roster.sites), witnesses, s.opts.Now()) {
+		missed = append(missed, unreachableRouter{id: id, reason: "it has stopped or is disconnected", offline: true})
+	}
+	return missed
 }
 
-// departedRouters returns the routers that have recently left an interior router with a shared file.
-func departedRouters(routers []*routerView, entries []rolloutEntry) (departed []unreachableRouter) {
-	for i, p := range routers {
-		if p.edge || entries[i].serial == 0 {
-			continue
-		}
-		if events, err := p.queryIfAllowed("event", compare.DepartureAttributes...); err == nil {
-			departed = append(departed, offline(compare.Departed(events.Table, p.opts.Now())...)...)
-		}
+func (p *routerView) tableOrNil(entityType string, attributes []string) *client.Table {
+	if found, err := p.queryIfAllowed(entityType, attributes...); err == nil {
+		return found.Table
 	}
-	return departed
+	return nil
 }
 
 func writeRolloutJSON(entries []rolloutEntry, opts Options, out io.Writer) error {

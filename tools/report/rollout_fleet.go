@@ -2,7 +2,6 @@ package report
 
 import (
 	"context"
-	"slices"
 
 	"qdrouter/management/client"
 )
@@ -30,16 +29,6 @@ func readFleet(routers []*routerView, entries []rolloutEntry, known fleet) fleet
 		}
 	}
 	return known
-}
-
-// unreachable returns an entry for each listed router, which stands until the router answers.
-func (f fleet) unreachable() []unreachableRouter { return offline(slices.Concat(f.hubs, f.sites)...) }
-
-func offline(ids ...string) (all []unreachableRouter) {
-	for _, id := range ids {
-		all = append(all, unreachableRouter{id: id, reason: "it has stopped or is disconnected", offline: true})
-	}
-	return all
 }
 
 // A HubStatus is what an interior router says about its part as a hub.

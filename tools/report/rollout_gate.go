@@ -116,7 +116,6 @@ func (g *gateRun) ask(ctx context.Context) error {
 	interior := slices.Clone(s.routers)
 	found := askEach(g.opts, interior, (*routerView).readRollout)
 	g.roster = readFleet(interior, found, g.roster)
-	missing := slices.Concat(offlineRouters(interior, found), g.roster.unreachable())
 	outdated := g.findOutdated(interior, found)
 	s.addEdgesOf(ctx, g.open, slices.DeleteFunc(s.edgeIDs(), func(id string) bool { return g.settled[id] || outdated[id] || !g.concerns(id) }))
 	found = append(found, askEach(g.opts, s.routers[len(interior):], (*routerView).readRollout)...)
@@ -129,7 +128,7 @@ func (g *gateRun) ask(ctx context.Context) error {
 	for id := range outdated {
 		g.entries[id] = rolloutEntry{router: id, state: rolloutUnknown, fault: "its uplink still has its former rights"}
 	}
-	for _, r := range slices.Concat(s.unreachable, missing) {
+	for _, r := range s.missedRouters(found, g.roster) {
 		if _, isListed := g.entries[r.id]; !isListed && g.concerns(r.id) {
 			g.entries[r.id] = r.rolloutEntry()
 		}

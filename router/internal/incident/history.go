@@ -30,6 +30,9 @@ type Event struct {
 	Failure        // the kind of event and the peer involved
 }
 
+// IsDeparture reports whether the event says that the router in Container was lost or has left.
+func (e *Event) IsDeparture() bool { return e.What == RouterLost || e.What == RouterLeft }
+
 // eventGroupOf assigns each kind of event to a group. An event evicts only events of its own group,
 // so that clients that connect a thousand times a second do not hide the loss of a router.
 var eventGroupOf = map[string]int{

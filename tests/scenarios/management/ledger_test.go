@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -199,6 +200,28 @@ func TestAnonymousMessagesOfAnEdgeCountOnce(t *testing.T) {
 	}
 }
 
+// The client has sent its message to the exchange. The copy is the router's, also if it must wait for its queue.
+func TestCopyOfAnExchangeIsNoMessageOfAClient(t *testing.T) {
+	t.Parallel()
+	for _, to := range []string{"plain", "jobs"} {
+		Simulated(t, to, func(t *Simulation) {
+			r := Standalone(t, QueueSection("jobs"), Section("exchange", Attributes{"name": "x", "address": "x"}),
+				Section("binding", Attributes{"exchangeName": "x", "nextHopAddress": to, "bindingKey": "#"}))
+			n := startMonitored(t, r, r)
+			n.openConsole()
+			consumer, sender := acceptAllAt(t, r, to), r.Connect(t).Sender(Anonymous, "x")
+			for _, m := range Numbered(3) {
+				m.Properties = &amqp.Properties{Subject: amqp.Some("k")}
+				sender.Put(m)
+			}
+			r.Connect(t).Sender(Named, to).Put(Text("direct"))
+			consumer.Receive(4)
+			n.expectLedger("the exchange", "x", figures{r.ID + " in": 3})
+			n.expectLedger("its next hop", to, figures{r.ID + " in": 1, r.ID + " out": 4})
+		})
+	}
+}
+
 // repeatEvery calls f in the background until the returned function is called.
 func repeatEvery(period time.Duration, f func()) (stop func()) {
 	stopping, stopped := make(chan struct{}), make(chan struct{})
@@ -366,6 +389,56 @@ func TestRolloutListsARouterThatStoppedEarlier(t *testing.T) {
 		hub.Process.Terminate(t)
 		startMonitored(t, hub, hub).expectNotReached("shop")
 	})
+}
+
+// The gate and the report miss the same routers: those that have left, until an operator forgets them.
+func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		sections             []string
+		crashes, isForgotten bool
+	}{
+		"without a broker":        {},
+		"with a broker":           {sections: []string{QueueSection("jobs")}},
+		"forgotten after a stop":  {sections: []string{QueueSection("jobs")}, isForgotten: true},
+		"forgotten after a crash": {sections: []string{QueueSection("jobs")}, crashes: true, isForgotten: true},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			source := Interior(t, "A").Serve(1)
+			follower := Edge(t, "B", c.sections...).Join(source).Follow(source)
+			n := startMonitored(t, source, source, follower)
+			AwaitSerial(1, follower)
+			if c.sections != nil {
+				source.AwaitOnline(follower)
+			}
+			if c.crashes {
+				KillAndWait(follower)
+			} else {
+				follower.Process.Terminate(t)
+			}
+			if c.sections != nil {
+				source.AwaitOffline(follower)
+			}
+			source.PublishShared(2)
+			AwaitSerial(2, source)
+			if c.isForgotten {
+				source.Agent(t).Must("FORGET", "knownBroker", "B:broker", nil)
+			}
+			var listed, awaited strings.Builder
+			err := t.Operate(source, func(ctx context.Context, open report.Open) error {
+				opts := report.Options{Now: time.Now}
+				if err := report.Rollout(ctx, open, "$management", opts, &listed); err != nil {
+					t.Error(err)
+				}
+				return report.AwaitRollout(ctx, open, "$management", report.Gate{Serial: 2, All: true, Timeout: time.Second}, opts, &awaited)
+			})
+			const line = "not reached: 1 router (B)"
+			got := []bool{strings.Contains(listed.String(), line), strings.Contains(awaited.String(), line), err != nil, len(n.openConsole().Absent) > 0}
+			if slices.Contains(got, c.isForgotten) {
+				t.Errorf("report, gate, status and console miss B: %v, want %v\n%s%s", got, !c.isForgotten, &listed, &awaited)
+			}
+		})
+	}
 }
 
 // expectNotReached opens the console, and checks that it and qdstat --rollout miss one router.
