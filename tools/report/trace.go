@@ -184,7 +184,7 @@ func (t *traceResult) sendTestMessage(ctx context.Context, s *survey, before *ad
 	took := time.Since(start)
 	switch _, isUnsent := errors.AsType[client.NotSentError](err); {
 	case err != nil && !isUnsent:
-		t.sent = "The test message was sent, but got no outcome, so a receiver may have it. For the cause, run: " + t.opts.stepText(whyStep(t.address))
+		t.sent = fmt.Sprintf("The test message was sent, but got no outcome (%v), so a receiver may have it. For the cause, run: %s", err, t.opts.stepText(whyStep(t.address)))
 		return
 	case errors.Is(err, context.DeadlineExceeded):
 		t.sent = "The test message was not delivered: there is no credit for it. For the cause, run: " + t.opts.stepText(whyStep(t.address))

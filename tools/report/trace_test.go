@@ -37,7 +37,7 @@ func TestPaths(t *testing.T) {
 func TestMessageWithoutAnOutcomeMayBeDelivered(t *testing.T) {
 	r := traceResult{address: "a"}
 	r.sendTestMessage(t.Context(), nil, nil, func(context.Context, string) (string, error) { return "", context.DeadlineExceeded })
-	if !strings.Contains(r.sent, "a receiver may have it") {
+	if !strings.Contains(r.sent, "a receiver may have it") || !strings.Contains(r.sent, context.DeadlineExceeded.Error()) {
 		t.Errorf("the result is %q", r.sent)
 	}
 }
