@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -15,6 +16,7 @@ type tapNetwork struct {
 	open   Open
 	search Open   // keeps its agents from one search to the next
 	agent  string // the address of the agent that the user has selected or connected to
+	first  string // the id of that agent's router; "" before the first search
 	opts   Options
 
 	// final is the list of a user who may not query the other routers. Each further search would add refusals to their logs.
@@ -27,12 +29,16 @@ func (n *tapNetwork) Routers(ctx context.Context) (map[string]error, error) {
 		return n.final, nil
 	}
 	s, err := newInteriorSurvey(ctx, n.search, n.agent, n.opts)
+	if err != nil && n.first != "" && selectsRouter(n.agent) { // the selected router may be down, but the connected one is not
+		s, err = newInteriorSurvey(ctx, n.search, "$management", n.opts)
+	}
 	if err != nil {
 		return nil, err
 	}
+	n.first = cmp.Or(n.first, s.first.router)
 	routers := map[string]error{}
 	list := func(id, address string) {
-		if id == s.first.router {
+		if id == n.first {
 			address = n.agent
 		}
 		routers[id] = nil
@@ -44,7 +50,7 @@ func (n *tapNetwork) Routers(ctx context.Context) (map[string]error, error) {
 	for _, p := range s.routers {
 		list(p.router, "_topo/0/"+p.router+"/$management")
 		for _, id := range p.restrictedEdges {
-			if id != s.first.router {
+			if id != n.first {
 				routers[id] = feed.ErrRestricted
 			}
 		}

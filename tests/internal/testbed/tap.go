@@ -44,8 +44,9 @@ func (l *lockedText) String() string {
 
 // TapOptions are the options of a [Tap] beside its selection.
 type TapOptions struct {
-	Count int
-	JSON  bool
+	Count  int
+	JSON   bool
+	Router string // the value of -r, or ""
 }
 
 // Tap starts qdstat --tap at a port, and returns when that has tapped the routers or has failed.
@@ -58,12 +59,16 @@ func (t *Simulation) Tap(port int, what tap.Selection, o TapOptions) *Tap {
 	if err != nil {
 		t.Fatal(err)
 	}
+	agent := "_local/$management"
+	if o.Router != "" {
+		agent = "_topo/0/" + o.Router + "/$management"
+	}
 	run := &Tap{t: t, conn: conn, cancel: cancel, ended: make(chan struct{})}
 	go func() {
 		defer close(run.ended)
 		defer conn.Close()
 		request, screen := report.TapRequest{Selection: what, Count: o.Count, Notes: &run.notes}, report.Screen{Out: &run.out, Flush: func() error { return nil }}
-		run.err = report.Tap(ctx, conn.Open, "_local/$management", request, report.Options{Now: time.Now, Concurrent: true, JSON: o.JSON}, screen)
+		run.err = report.Tap(ctx, conn.Open, agent, request, report.Options{Now: time.Now, Concurrent: true, JSON: o.JSON}, screen)
 	}()
 	t.Cleanup(run.Interrupt)
 	for !strings.Contains(run.Notes(), "Tapping") && !run.HasEnded() {

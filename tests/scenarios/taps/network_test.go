@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/internal/tap"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -123,5 +124,20 @@ func TestForwardingOverALinkRoute(t *testing.T) {
 		if links := fmt.Sprint(site.Query(t, "router.link", "linkName")); !strings.Contains(links, "qdforward") || strings.Contains(links, "payroll") {
 			t.Errorf("the site has the links %s, want the forwarder's without its queue", links)
 		}
+	})
+}
+
+// With -r, the search for routers starts at the selected one. The tap must not depend on it afterwards.
+func TestTapFindsARouterWhileTheSelectedOneIsDown(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H")
+		selected, late := Interior(t, "R").Join(hub), Edge(t, "N").Join(hub)
+		Start(hub, selected)
+		AwaitMesh(hub, selected)
+		run := t.Tap(hub.Clients, tap.Selection{Address: "a"}, TapOptions{Router: "R"})
+		KillAndWait(selected)
+		Start(late)
+		rig.Eventually(t, time.Minute, func() bool { return len(late.Query(t, "tap", "address")) == 1 }, run.Notes)
 	})
 }
