@@ -21,6 +21,9 @@ func TestQueuesFindTheirBroker(t *testing.T) {
 		{name: "its name is only an address", file: "connector {\n name: q\n}\nqueue {\n name: q\n}", want: "connector(name=q) queue(name=q)"},
 		{name: "persistAll has no effect", file: "queueTemplate {\n prefix: t\n persistAll: yes\n}", want: "queueTemplate(persistAll=true prefix=t)"},
 		{name: "no name", file: "queue {\n durable: yes\n}", problems: []string{"1 queue.name: ~queue: Missing required attribute 'name'"}},
+		{name: "a name of the routers", file: "queue {\n name: $management\n}\ntopic {\n name: amqp:/$coordinator\n}\nqueue {\n name: $_management_internal\n waypoint: no\n}",
+			problems: []string{"2 queue.name: ~queue: '$management' is reserved for the routers, so no message would reach the queue: choose another name",
+				"5 topic.name: ~topic: 'amqp:/$coordinator' is reserved for the routers, so no message would reach the topic: choose another name"}},
 		{name: "no address", file: "queue {\n name: a.*\n}\nqueue {\n name: b.*\n waypoint: no\n}",
 			problems: []string{"2 queue.name: ~queue: 'a.*' cannot be the address of a waypoint"}},
 	} {
