@@ -30,7 +30,7 @@ func Qdmanage(version string) *cli.Command {
 	flags.StringVar(&options.Identity, "identity", "", "`ID`, the identity of the entity")
 	flags.Var(&indent, "indent", "indent JSON by `INDENT` columns, -1 for one line (default 2)")
 	flags.BoolVar(&options.Stdin, "stdin", false, "read attributes from standard input: a JSON map or a list of maps")
-	flags.BoolVar(&options.Network, "network", false, "add the router of each queue, topic or subscription to the attributes that a query names")
+	flags.BoolVar(&options.Network, "network", false, "add the key router to the attributes that a query of queues, topics or subscriptions names; the query lists the whole network either way")
 	cli.MarkAdded(flags, "network")
 	flags.StringVar(&options.Body, "body", "", "send `BODY`, a JSON value, with a non-standard operation")
 	flags.StringVar(&options.Properties, "properties", "",
