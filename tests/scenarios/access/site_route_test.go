@@ -2,11 +2,13 @@ package access
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -19,11 +21,21 @@ func routesTo(broker *Router, patterns ...string) []string {
 	return sections
 }
 
-func expectRefusedRoute(t *Simulation, site *Router, pattern, needed string) {
+func awaitRefusedRoute(t *Simulation, site *Router, pattern, needed string) {
 	t.Helper()
 	want := fmt.Sprintf("the link route '%s' needs '%s'", pattern, needed)
-	if got := fmt.Sprint(site.Problems()); !strings.Contains(got, want) {
-		t.Errorf("the site's problems lack %q: %s", want, got)
+	rig.Eventually(t, 2*time.Minute, func() bool { return strings.Contains(fmt.Sprint(site.Problems()), want) },
+		func() string { return fmt.Sprintf("the site's problems lack %q: %v", want, site.Problems()) })
+}
+
+// awaitRoute waits until each router has a link route whose address matches a regular expression.
+func awaitRoute(t *Simulation, address string, routers ...*Router) {
+	t.Helper()
+	key := regexp.MustCompile("name:[CE]" + address)
+	for _, r := range routers {
+		names := func() string { return fmt.Sprint(r.Query(t, "router.address", "name")) }
+		rig.Eventually(t, 2*time.Minute, func() bool { return key.MatchString(names()) },
+			func() string { return fmt.Sprintf("router %s has no link route for %s: %s", r.ID, address, names()) })
 	}
 }
 
@@ -39,7 +51,11 @@ func TestLinkRoutesOfARestrictedSite(t *testing.T) {
 			site.ConnectTo(hub.Listen(Attributes{"role": "edge", "multiTenant": multiTenant, "policyVhost": "acme"}))
 			Start(broker)
 			Start(hub, interior, edge, site)
-			time.Sleep(20 * time.Second)
+			awaitRefusedRoute(t, site, "#", "*")
+			awaitRefusedRoute(t, site, "acme/#", "acme, acme.*")
+			awaitRoute(t, "acme/ext", hub, interior)
+			interior.AwaitOnline(hub)
+			edge.AwaitOnline(hub)
 
 			for name, host := range map[string]*Router{"payroll": hub, "acme.eu/orders": hub, "acme/ext/q": broker} {
 				for _, from := range []*Router{hub, interior, edge} {
@@ -49,8 +65,6 @@ func TestLinkRoutesOfARestrictedSite(t *testing.T) {
 			}
 			hub.Publish("acme.ext/q", "another spelling")
 			hub.ExpectQueued("acme.ext/q", "another spelling")
-			expectRefusedRoute(t, site, "#", "*")
-			expectRefusedRoute(t, site, "acme/#", "acme, acme.*")
 		})
 	}
 }
@@ -65,7 +79,8 @@ func TestLinkRoutesOfARostersSite(t *testing.T) {
 		Start(broker)
 		Start(site.Router)
 		f.StartWith()
-		time.Sleep(time.Minute)
+		awaitRefusedRoute(t, site.Router, "#", "*")
+		awaitRoute(t, "shop1", f.Hubs...)
 
 		for name, host := range map[string]*Router{"sales": f.Hubs[0], "shop1.orders": broker} {
 			for _, from := range f.Hubs {
@@ -73,7 +88,6 @@ func TestLinkRoutesOfARostersSite(t *testing.T) {
 			}
 			host.ExpectQueued(name, "hub1", "hub2")
 		}
-		expectRefusedRoute(t, site.Router, "#", "*")
 	})
 }
 
@@ -85,10 +99,8 @@ func TestTemplateOfARestrictedSiteHasItsRoutes(t *testing.T) {
 		site := Edge(t, "E", StoreSection(t), Section("queueTemplate", Attributes{"prefix": "site/jobs"}), Section("queueTemplate", Attributes{"prefix": "site/*/logs"}))
 		site.ConnectTo(hub.Group("sites", "edge", BothLists("s", "site/*")))
 		Start(hub, site)
-		time.Sleep(time.Minute)
-		if got := fmt.Sprint(hub.Query(t, "router.address", "name")); !strings.Contains(got, "Csite/jobs") || !strings.Contains(got, "/logs") {
-			t.Errorf("the hub has the addresses %s, and the site the problems %v", got, site.Problems())
-		}
+		awaitRoute(t, "site/jobs", hub)
+		awaitRoute(t, `site/\*/logs`, hub)
 	})
 }
 

@@ -64,7 +64,7 @@ func (n *monitoredNetwork) qdstat(run func(context.Context, report.Open, report.
 	return out.String()
 }
 
-// expectLedger compares the console, the metrics and management with what the clients of one address
+// expectLedger compares the metrics, qdstat and the console with what the clients of one address
 // have counted. The ledger's keys are "ROUTER in" and "ROUTER out", and it leaves out zeros.
 func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 	n.t.Helper()
@@ -84,6 +84,9 @@ func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 		}
 		return got
 	})
+	for r := range n.web {
+		n.expectQdstatCounts(when, address, r, want)
+	}
 	want = maps.Clone(want)
 	want["total"] = total
 	expectFigures(n.t, when+", the console", want, 0, func() figures {
@@ -99,6 +102,41 @@ func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 	})
 }
 
+// expectQdstatCounts compares qdstat --address at one router with a ledger. The address may be missing
+// from the list only if the router has no link for it.
+func (n *monitoredNetwork) expectQdstatCounts(when, address string, r *Router, ledger figures) {
+	n.t.Helper()
+	type entity struct {
+		AddressText                                string
+		DeliveriesFromClients, DeliveriesToClients float64
+	}
+	var document struct {
+		Routers []struct{ Addresses, Links []entity }
+	}
+	out := n.qdstat(func(ctx context.Context, open report.Open, o report.Options, out io.Writer) error {
+		o.JSON = true
+		agent := map[bool]string{true: "_edge/", false: "_topo/0/"}[r.Mode == "edge"] + r.ID + "/$management"
+		if r == n.entry {
+			agent = "$management"
+		}
+		i := slices.IndexFunc(report.Reports, func(r report.Report) bool { return r.Name == "all-entities" })
+		return report.Reports[i].Run(ctx, open, agent, o, out)
+	})
+	if err := json.Unmarshal([]byte(out), &document); err != nil {
+		n.t.Fatal(err)
+	}
+	var got [2]float64
+	isShown := slices.ContainsFunc(document.Routers[0].Links, func(l entity) bool { return l.AddressText == address })
+	for _, a := range document.Routers[0].Addresses {
+		if a.AddressText == address {
+			got, isShown = [2]float64{got[0] + a.DeliveriesFromClients, got[1] + a.DeliveriesToClients}, true
+		}
+	}
+	if want := [2]float64{ledger[r.ID+" in"], ledger[r.ID+" out"]}; isShown && got != want {
+		n.t.Errorf("%s, qdstat shows %v messages from and to the clients of %s, want %v", when, got, r.ID, want)
+	}
+}
+
 // startStar starts the hub H with the edge routers S and R. Addresses with the prefix news are multicast.
 func startStar(t *Simulation) (n *monitoredNetwork, hub, sending, receiving *Router) {
 	multicast := Section("address", Attributes{"prefix": "news", "distribution": "multicast"})
@@ -111,13 +149,24 @@ func startStar(t *Simulation) (n *monitoredNetwork, hub, sending, receiving *Rou
 	return n, hub, sending, receiving
 }
 
-func acceptAllAt(t *Simulation, r *Router, address string) *Receiver {
-	l := r.Connect(t).Receiver(address)
+// acceptAllAt attaches a consumer, and waits until the entry router has a destination for its address.
+func (n *monitoredNetwork) acceptAllAt(r *Router, address string) *Receiver {
+	l := r.Connect(n.t).Receiver(address)
 	l.ExpectAttached()
 	l.AcceptAll()
 	l.Grant(1_000_000)
-	time.Sleep(time.Second)
+	n.awaitDestination(n.entry, address)
 	return l
+}
+
+// awaitDestination waits until a router has a link on which it can pass on the messages for an address.
+func (n *monitoredNetwork) awaitDestination(r *Router, address string) {
+	n.t.Helper()
+	rig.Eventually(n.t, Patience, func() bool {
+		return slices.ContainsFunc(r.Query(n.t, "router.address", "name", "subscriberCount"), func(a Attributes) bool {
+			return a["name"] == "M0"+address && !Matches(a["subscriberCount"], 0)
+		})
+	}, func() string { return "router " + r.ID + " has no destination for " + address })
 }
 
 func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
@@ -125,25 +174,28 @@ func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
 	for _, address := range []string{"orders", "news", "jobs"} {
 		Simulated(t, address, func(t *Simulation) {
 			n, hub, sending, receiving := startStar(t)
-			consumer, sender := acceptAllAt(t, receiving, address), sending.Connect(t).Sender(Named, address)
+			consumer, sender := n.acceptAllAt(receiving, address), sending.Connect(t).Sender(Named, address)
 			ledger := figures{}
 			send := func(when string) {
 				t.Helper()
-				time.Sleep(10 * time.Second)
+				n.awaitDestination(hub, address)
+				sender.AwaitCredit()
 				sender.Put(Numbered(30)...)
 				ledger["S in"] += 30
-				time.Sleep(time.Second)
+				hub.Agent(t).Await("queue", "jobs", Attributes{"msgDepth": 0})
 				ledger["R out"] += float64(len(consumer.Receive(30)) + len(consumer.Unread())) // a queue may repeat a message after a crash
 				n.expectLedger(when, address, ledger)
 			}
 			send("at first")
 
 			t.Network.Reset(simnet.Between(sending.ID, hub.ID))
+			hub.AwaitUplinks(sending.ID, 0)
+			hub.AwaitUplinks(sending.ID, 1)
 			send("after a new uplink")
 
 			consumer.Conn.Close()
 			n.expectLedger("without the consumer", address, ledger)
-			consumer = acceptAllAt(t, receiving, address)
+			consumer = n.acceptAllAt(receiving, address)
 			send("with a new consumer")
 
 			sender.Conn.Close()
@@ -162,6 +214,7 @@ func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
 
 			KillAndWait(hub)
 			Start(hub)
+			sending.AwaitOnline(hub)
 			n.openConsole()
 			sender = sending.Connect(t).Sender(Named, address)
 			send("after a restart of the hub")
@@ -169,7 +222,7 @@ func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
 			KillAndWait(receiving)
 			Start(receiving)
 			receiving.AwaitOnline(hub)
-			consumer, ledger["R out"] = acceptAllAt(t, receiving, address), 0
+			consumer, ledger["R out"] = n.acceptAllAt(receiving, address), 0
 			send("after a restart of the consumer's router")
 		})
 	}
@@ -190,9 +243,9 @@ func TestAnonymousMessagesOfAnEdgeCountOnce(t *testing.T) {
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			n, _, sending, receiving := startStar(t)
-			acceptAllAt(t, receiving, c.address)
+			n.acceptAllAt(receiving, c.address)
 			if c.hasLocalConsumer {
-				acceptAllAt(t, sending, c.address)
+				n.acceptAllAt(sending, c.address)
 			}
 			sending.Connect(t).Sender(Anonymous, c.address).Put(Numbered(30)...)
 			n.expectLedger("in the end", c.address, c.want)
@@ -209,7 +262,7 @@ func TestCopyOfAnExchangeIsNoMessageOfAClient(t *testing.T) {
 				Section("binding", Attributes{"exchangeName": "x", "nextHopAddress": to, "bindingKey": "#"}))
 			n := startMonitored(t, r, r)
 			n.openConsole()
-			consumer, sender := acceptAllAt(t, r, to), r.Connect(t).Sender(Anonymous, "x")
+			consumer, sender := n.acceptAllAt(r, to), r.Connect(t).Sender(Anonymous, "x")
 			for _, m := range Numbered(3) {
 				m.Properties = &amqp.Properties{Subject: amqp.Some("k")}
 				sender.Put(m)
@@ -243,7 +296,7 @@ func TestRatesIncludeSendersThatHaveLeft(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		n, _, sending, receiving := startStar(t)
-		acceptAllAt(t, receiving, "orders")
+		n.acceptAllAt(receiving, "orders")
 		session := sending.Connect(t)
 		defer repeatEvery(50*time.Millisecond, func() {
 			l := session.Sender(Named, "orders")
@@ -303,7 +356,7 @@ func TestRouterThatDoesNotRespondHasNoRate(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		n, _, sending, _ := startStar(t)
-		acceptAllAt(t, sending, "orders")
+		n.acceptAllAt(sending, "orders")
 		sender := sending.Connect(t).Sender(Named, "orders")
 		defer repeatEvery(50*time.Millisecond, func() { sender.Send(&amqp.Message{Body: "m"}) })()
 		expectFigures(t, "the console", figures{"addresses orders rateIn": 20}, 0.1, n.console)
@@ -370,7 +423,9 @@ func TestRolloutListsARouterThatStoppedEarlier(t *testing.T) {
 			follower := NewRouter(t, "B", c.mode, c.sections).Join(source).Follow(source)
 			n := startMonitored(t, source, source, follower)
 			AwaitSerial(1, follower)
-			time.Sleep(10 * time.Second)
+			if c.sections != nil {
+				source.AwaitOnline(follower)
+			}
 			follower.Process.Terminate(t)
 			time.Sleep(c.absence)
 			source.PublishShared(2)
@@ -463,7 +518,7 @@ func TestCrashOfAnEdgeIsOverOnceItHasReturned(t *testing.T) {
 			hubs := map[string]*Router{"A": a, "B": Interior(t, "B").Join(a)}
 			edge, returned := Edge(t, "E").Join(a), Edge(t, "E").Join(hubs[returnsTo])
 			n := startMonitored(t, a, a, hubs["B"], edge)
-			time.Sleep(10 * time.Second)
+			a.AwaitUplinks("E", 1)
 			KillAndWait(edge)
 			t.ExpectReport(a, "doctor", "lost edge router E", "^$")
 
@@ -481,7 +536,7 @@ func TestCrashOfAnEdgeIsOverOnceItHasReturned(t *testing.T) {
 			}
 
 			Start(edge)
-			time.Sleep(10 * time.Second)
+			hubs[returnsTo].AwaitUplinks("E", 1)
 			KillAndWait(edge)
 			t.ExpectReport(a, "doctor", "lost edge router E", "^$")
 		})
