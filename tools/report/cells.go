@@ -99,18 +99,10 @@ func formatCount(v any) string {
 // formatThousands formats a number with thousands separators, or "" for null.
 func formatThousands(v any) string {
 	digits := formatCount(v)
-	sign := ""
-	if strings.HasPrefix(digits, "-") {
-		sign, digits = "-", digits[1:]
+	for i := len(digits) - 3; i > 0 && digits[i-1] != '-'; i -= 3 {
+		digits = digits[:i] + "," + digits[i:]
 	}
-	var b strings.Builder
-	for i, d := range digits {
-		if i > 0 && (len(digits)-i)%3 == 0 {
-			b.WriteByte(',')
-		}
-		b.WriteRune(d)
-	}
-	return sign + b.String()
+	return digits
 }
 
 // formatDays formats seconds as DDD:HH:MM:SS, or "-" for null.
@@ -145,29 +137,18 @@ func parseAddress(v any) address {
 	if key == "" {
 		return address{}
 	}
-	a := address{text: key[1:]}
-	switch key[0] {
-	case 'M':
-		a.class = "mobile"
-		if len(key) > 1 {
-			a.phase, a.text = key[1:2], key[2:]
-		}
-	case 'R':
-		a.class = "router"
-	case 'A':
-		a.class = "area"
-	case 'L':
-		a.class = "local"
-	case 'T':
-		a.class = "topo"
-	case 'C', 'E':
-		a.class = "link-in"
-	case 'D', 'F':
-		a.class = "link-out"
-	case 'H':
-		a.class = "edge"
-	default:
-		a.class = "unknown: " + key[:1]
+	if key[0] == 'M' && len(key) > 1 {
+		return address{class: "mobile", text: key[2:], phase: key[1:2]}
 	}
-	return a
+	class, known := addressClasses[key[0]]
+	if !known {
+		class = "unknown: " + key[:1]
+	}
+	return address{class: class, text: key[1:]}
+}
+
+// addressClasses has the class of each first letter of a key.
+var addressClasses = map[byte]string{
+	'M': "mobile", 'R': "router", 'A': "area", 'L': "local", 'T': "topo", 'H': "edge",
+	'C': "link-in", 'E': "link-in", 'D': "link-out", 'F': "link-out",
 }

@@ -15,54 +15,43 @@ func (p *routerView) printClients(frame bool) error {
 	if err != nil {
 		return err
 	}
-	links, err := p.query("router.link", []string{
+	links, err := p.queryAndFrame(frame, "router.link", []string{
 		"linkType", "linkDir", "connectionId", "owningAddr", "undeliveredCount", "unsettledCount", "deliveriesStuck",
 		"creditAvailable", "zeroCreditSeconds", "internal",
 	}, p.opts.Limit)
 	if err != nil {
 		return err
 	}
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
-	type client struct{ host, container string }
-	clients := make(map[string]client)
-	whole := p.opts.Verbose || p.opts.CSV
-	for c := range conns.all() {
-		x := client{c.text("host"), c.text("container")}
-		if machine, _, err := net.SplitHostPort(x.host); err == nil && !whole {
-			x.host = machine
+	whole, peers := p.opts.Verbose || p.opts.CSV, peersOf(conns)
+	of := func(link row) peerIdentity {
+		who := peers[link.text("connectionId")].peerIdentity
+		if machine, _, err := net.SplitHostPort(who.host); err == nil && !whole {
+			who.host = machine
 		}
-		clients[c.text("identity")] = x
+		if !whole {
+			who.container = abbreviate(who.container)
+		}
+		return who
 	}
-	of := func(link row) client { return clients[link.text("connectionId")] }
-
-	own, isListed := *links, p.clientLinkTest(conns)
-	own.Table = links.Where(func(values []any) bool { return isListed(row{links, values}) })
+	own := links.where(p.clientLinkTest(conns))
 	t := own.table("Links of Clients", selectColumns("router.link",
 		"id linkDir addr undeliveredCount unsettledCount deliveriesStuck blkd host container", append(addressColumns("owningAddr"),
-			column{head: "id", reads: "connectionId", cell: func(r row) string { return r.text("connectionId") }},
+			plainColumn("id", "connectionId"),
 			column{head: "blkd", reads: "zeroCreditSeconds", cell: func(r row) string {
-				if n, _ := number(r.get("zeroCreditSeconds")); n > 0 {
+				if n := r.number("zeroCreditSeconds"); n > 0 {
 					return problem.Age(n)
 				}
 				return "-"
 			}},
 			column{head: "host", cell: func(r row) string { return of(r).host }},
-			column{head: "container", cell: func(r row) string {
-				if whole {
-					return of(r).container
-				}
-				return abbreviate(of(r).container)
-			}})...), -1)
+			column{head: "container", cell: func(r row) string { return of(r).container }})...), -1)
 
 	// Most congested first. In a tie the receiver comes first, because it is the cause of its sender's wait.
 	var weights [][]int64
 	for link := range own.all() {
 		var w []int64
 		for _, name := range []string{"deliveriesStuck", "undeliveredCount", "zeroCreditSeconds", "unsettledCount"} {
-			n, _ := number(link.get(name))
-			w = append(w, -n)
+			w = append(w, -link.number(name))
 		}
 		if link.text("linkDir") == "in" {
 			w = append(w, 1)

@@ -11,19 +11,7 @@ import (
 // printCluster implements --cluster.
 func (p *routerView) printCluster(frame bool) error {
 	shown := p.tableColumns("brokerMember", "name cluster status behind protocolVersion address url reason syncMicroseconds commitMicroseconds slowDisk elections clockSkewMs")
-	members, err := p.queryColumns("brokerMember", shown)
-	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
-	if members.Len() == 0 {
-		fmt.Fprintln(p.out, "Cluster\nThis router is not part of a cluster")
-		return nil
-	}
-	p.printTable(members.table("Cluster", shown, 0))
-	return nil
+	return p.printList(frame, "Cluster", "brokerMember", shown, 0, "This router is not part of a cluster")
 }
 
 // explainClusters adds a reason if the address is a queue or topic of a cluster that has no leader, or whose leader cannot store
@@ -43,7 +31,7 @@ func (d *diagnosis) explainClusters() {
 			case c.text("reason") != "" && (c.text("status") == "ACTIVE" || strings.HasPrefix(c.text("reason"), "no majority stores")):
 				r.code, r.text = codeNotStored, fmt.Sprintf("The member at router %s is the leader of the cluster %s, but %s", s.router, c.text("name"), c.text("reason"))
 			case d.net.unconnectedLeader(s, c) != "":
-				r.code, r.text = codeNotConnected, describeUnconnected(s, c, d.net.unconnectedLeader(s, c))
+				r.code, r.text = codeNotConnected, problem.UnconnectedText(s.router, d.net.unconnectedLeader(s, c), c.text("name"))
 			default:
 				continue
 			}
@@ -91,10 +79,6 @@ func (n *snapshot) unconnectedLeader(s *routerState, cluster row) string {
 		}
 	}
 	return ""
-}
-
-func describeUnconnected(s *routerState, cluster row, leader string) string {
-	return problem.UnconnectedText(s.router, leader, cluster.text("name"))
 }
 
 // followsUnconnectedLeader reports whether a router's broker is a cluster's follower without a route to its leader.

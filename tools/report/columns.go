@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -50,10 +51,6 @@ func addedColumns(entityType, order string) []column {
 
 // attributeColumn returns the column that formats an attribute as the schema specifies.
 func attributeColumn(t *config.EntityType, a *config.Attribute) column {
-	head := a.Head
-	if head == "" {
-		head = a.Name
-	}
 	show := text
 	switch {
 	case a.Format == config.Grouped:
@@ -65,7 +62,7 @@ func attributeColumn(t *config.EntityType, a *config.Attribute) column {
 	case a.Type == config.Integer && t.HeldBy == config.HeldByConfig:
 		show = plainNumber // shows None for an unset value
 	}
-	return column{head: head, reads: a.Name, cell: func(r row) string { return show(r.get(a.Name)) }}
+	return column{head: cmp.Or(a.Head, a.Name), reads: a.Name, cell: func(r row) string { return show(r.get(a.Name)) }}
 }
 
 // queryColumns queries the attributes that the columns read. For types held by the router core it requests only those: some

@@ -20,8 +20,7 @@ func (n *snapshot) addNameStatus(address string) {
 	var found []reason
 	for i, s := range n.routers {
 		n.noteOwner(s, address, statuses[i])
-		blocked, _ := statuses[i].Get("blockedReason")
-		if why, ok := s.parseReason(blocked); ok {
+		if why, ok := s.parseReason(statuses[i].Map("blockedReason")); ok {
 			if why.code == codeRefused {
 				why.next = s.conflictStep("delete the queue or the topic")
 			}

@@ -17,25 +17,24 @@ import (
 // addLogLines substitutes the log of a Dispatch router for its events. It skips debug and trace lines, lines about links, and lines about
 // this tool's own connection.
 func (c *eventFeed) addLogLines(p *routerView) error {
-	entries, err := p.agent.Log(p.ctx, 0)
+	entries, err := p.readLog(0)
 	if err != nil {
 		return err
 	}
 	ours := "\x00" // the [Cn] tag of this tool's connection; the initial value matches no line
 	for _, e := range entries {
-		if len(e) >= 6 && c.opts.Self != "" && strings.Contains(text(e[2]), "container_id="+c.opts.Self) {
+		if c.opts.Self != "" && strings.Contains(text(e[2]), "container_id="+c.opts.Self) {
 			ours, _, _ = strings.Cut(text(e[2]), "]")
 			ours += "]"
 		}
 	}
 	var lines []event
 	for _, e := range entries {
-		if len(e) < 6 || text(e[1]) == "debug" || text(e[1]) == "trace" || strings.Contains(text(e[2]), ours) ||
+		if text(e[1]) == "debug" || text(e[1]) == "trace" || strings.Contains(text(e[2]), ours) ||
 			strings.Contains(text(e[2]), "][L") {
 			continue
 		}
-		seconds, _ := number(e[5])
-		at := time.Unix(seconds, 0).UTC()
+		at := timeOfEntry(e).UTC()
 		what := strings.ToLower(text(e[0]) + " " + text(e[1]))
 		lines = append(lines, event{p.router, at, what, text(e[2]), client.Map{
 			{Key: "time", Value: at.Format(time.RFC3339)}, {Key: "what", Value: what}, {Key: "reason", Value: e[2]},

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,21 +12,16 @@ import (
 
 // printGeneral implements -g (MG 13.4).
 func (p *routerView) printGeneral(frame bool) error {
-	routers, err := p.query("router", nil, 0)
+	routers, err := p.queryAndFrame(frame, "router", nil, 0)
 	if err != nil {
 		return err
 	}
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
 	waiting := column{head: "Memory of Waiting Messages", reads: "messageMemoryUsed messageMemoryLimit", cell: func(r row) string {
-		used, _ := number(r.get("messageMemoryUsed"))
-		limit, _ := number(r.get("messageMemoryLimit"))
-		return problem.BinarySize(used) + " of " + problem.BinarySize(limit)
+		return problem.BinarySize(r.number("messageMemoryUsed")) + " of " + problem.BinarySize(r.number("messageMemoryLimit"))
 	}}
 	var sharedError []column
 	if routers.first().get("sharedError") != nil {
-		sharedError = []column{{head: "Shared Error", reads: "sharedError", cell: func(r row) string { return r.text("sharedError") }}}
+		sharedError = []column{plainColumn("Shared Error", "sharedError")}
 	}
 	const memory = "residentMemoryUsage"
 	p.printTable(routers.attributeTable("Router Statistics", slices.Concat(
@@ -44,44 +40,24 @@ func (p *routerView) printGeneral(frame bool) error {
 func (p *routerView) printConnections(frame bool) error {
 	shown := p.tableColumns("connection",
 		"identity host container role protocol dir security authentication tenant lastDlvSeconds uptimeSeconds", peerColumns...)
-	conns, err := p.queryColumns("connection", shown)
-	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
-	p.printTable(conns.table("Connections", shown, -1))
-	return nil
+	return p.printList(frame, "Connections", "connection", shown, -1, "")
 }
 
 // printEdges implements -e (MG 13.6).
 func (p *routerView) printEdges(frame bool) error {
-	active := column{head: "active", reads: "active", cell: func(r row) string {
-		if r.isTrue("active") {
-			return "yes"
-		}
-		return "no"
-	}}
 	shown := p.tableColumns("connection", "identity host container role dir security authentication tenant active",
-		append(slices.Clone(peerColumns), active)...)
-	conns, err := p.queryColumns("connection", shown)
+		append(slices.Clone(peerColumns), flagColumn("active", "active"))...)
+	conns, err := p.queryAndFrame(frame, "connection", p.attributesOf("connection", shown), p.opts.Limit)
 	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if conns.Len() == 0 {
 		fmt.Fprintln(p.out, "No Edge Router Connections")
 		return nil
 	}
-	edges := *conns
-	edges.Table = conns.Where(func(values []any) bool { return row{conns, values}.text("role") == "edge" })
-	if edges.Len() == 0 {
-		return nil
+	if edges := conns.where(func(c row) bool { return c.text("role") == "edge" }); edges.Len() > 0 {
+		p.printTable(edges.table("Connections", shown, -1))
 	}
-	p.printTable(edges.table("Connections", shown, -1))
 	return nil
 }
 
@@ -131,27 +107,17 @@ func (p *routerView) printLinks(frame bool) error {
 	}
 	shown := p.tableColumns("router.link", order, append(addressColumns("owningAddr"),
 		column{head: "delay", reads: "deliveriesDelayed1Sec deliveriesDelayed10Sec", cell: func(r row) string {
-			a, _ := number(r.get("deliveriesDelayed1Sec"))
-			b, _ := number(r.get("deliveriesDelayed10Sec"))
-			return plainNumber(a + b)
+			return plainNumber(r.number("deliveriesDelayed1Sec") + r.number("deliveriesDelayed10Sec"))
 		}},
 		// The rate column is omitted for routers that lack the delay counters.
 		column{head: "rate", reads: "deliveriesDelayed1Sec settleRate", cell: func(r row) string { return r.text("settleRate") }},
 		column{head: "blkd", reads: "creditAvailable zeroCreditSeconds", cell: func(r row) string {
-			if n, _ := number(r.get("zeroCreditSeconds")); n > 0 {
+			if n := r.number("zeroCreditSeconds"); n > 0 {
 				return formatClock(n)
 			}
 			return "-"
 		}})...)
-	links, err := p.queryColumns("router.link", shown)
-	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
-	p.printTable(links.table("Router Links", shown, -1))
-	return nil
+	return p.printList(frame, "Router Links", "router.link", shown, -1, "")
 }
 
 // addressColumns show the address whose key is in an attribute.
@@ -165,11 +131,8 @@ func addressColumns(key string) []column {
 
 // printNodes implements -n (MG 13.8).
 func (p *routerView) printNodes(frame bool) error {
-	nodes, err := p.query("router.node", nil, p.opts.Limit)
+	nodes, err := p.queryAndFrame(frame, "router.node", nil, p.opts.Limit)
 	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if nodes.Len() == 0 {
@@ -178,8 +141,7 @@ func (p *routerView) printNodes(frame bool) error {
 	}
 	var lastChange int64
 	for node := range nodes.all() {
-		n, _ := number(node.get("lastTopoChange"))
-		lastChange = max(lastChange, n)
+		lastChange = max(lastChange, node.number("lastTopoChange"))
 	}
 	title := "Routers in the Network"
 	if lastChange > 1 {
@@ -206,7 +168,7 @@ func (p *routerView) printNodes(frame bool) error {
 			return plainNumber(r.get("routerLink"))
 		}},
 		column{head: "cost", cell: func(r row) string {
-			if n, _ := number(r.get("cost")); n == 0 {
+			if n := r.number("cost"); n == 0 {
 				return ""
 			}
 			return formatCount(r.get("cost"))
@@ -251,49 +213,23 @@ func (p *routerView) printAddresses(frame bool) error {
 			return formatThousands(r.get("subscriberCount"))
 		}},
 		column{head: "fallback", reads: "deliveriesRedirectedToFallback", always: true, cell: func(r row) string {
-			if n := r.get("deliveriesRedirectedToFallback"); n != nil {
-				return formatThousands(n)
-			}
-			return "-"
+			return cmp.Or(formatThousands(r.get("deliveriesRedirectedToFallback")), "-")
 		}})...)
-	addresses, err := p.queryColumns("router.address", shown)
-	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
-	p.printTable(addresses.table("Router Addresses", shown, 1))
-	return nil
+	return p.printList(frame, "Router Addresses", "router.address", shown, 1, "")
 }
 
 // printAutoLinks implements --autolinks (MG 13.10).
 func (p *routerView) printAutoLinks(frame bool) error {
 	shown := p.tableColumns("router.config.autoLink", "address direction phase externalAddress linkRef operStatus lastError")
-	links, err := p.queryColumns("router.config.autoLink", shown)
-	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
-	if links.Len() == 0 {
-		fmt.Fprintln(p.out, "AutoLinks\nNo AutoLinks found")
-		return nil
-	}
-	p.printTable(links.table("AutoLinks", shown, 0))
-	return nil
+	return p.printList(frame, "AutoLinks", "router.config.autoLink", shown, 0, "No AutoLinks found")
 }
 
 // printLinkRoutes implements --linkroutes (MG 13.10).
 func (p *routerView) printLinkRoutes(frame bool) error {
-	routes, err := p.query("router.config.linkRoute", []string{
+	routes, err := p.queryAndFrame(frame, "router.config.linkRoute", []string{
 		"prefix", "direction", "distribution", "operStatus", "pattern", "addExternalPrefix", "delExternalPrefix",
 	}, p.opts.Limit)
 	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if routes.Len() == 0 {
@@ -303,11 +239,7 @@ func (p *routerView) printLinkRoutes(frame bool) error {
 	t := table{title: "Link Routes", heads: []string{"address", "dir", "distrib", "status"}}
 	translates := false
 	for r := range routes.all() {
-		address := r.text("prefix")
-		if address == "" {
-			address = r.text("pattern")
-		}
-		cells := []string{address, r.text("direction"), r.text("distribution"), r.text("operStatus")}
+		cells := []string{cmp.Or(r.text("prefix"), r.text("pattern")), r.text("direction"), r.text("distribution"), r.text("operStatus")}
 		if add, del := r.text("addExternalPrefix"), r.text("delExternalPrefix"); add != "" || del != "" {
 			cells = append(cells, add, del)
 			translates = true
@@ -324,19 +256,15 @@ func (p *routerView) printLinkRoutes(frame bool) error {
 
 // printMemory implements -m (MG 13.11).
 func (p *routerView) printMemory(frame bool) error {
-	pools, err := p.query("allocator", nil, 0)
+	pools, err := p.queryAndFrame(frame, "allocator", nil, 0)
 	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	var pooled int64
 	known := pools.Len() > 0
 	for pool := range pools.all() {
-		size, _ := number(pool.get("typeSize"))
 		allocated, ok := number(pool.get("totalAllocFromHeap"))
-		pooled += size * allocated
+		pooled += pool.number("typeSize") * allocated
 		known = known && ok
 	}
 	if !known {
@@ -347,14 +275,10 @@ func (p *routerView) printMemory(frame bool) error {
 		"type typeSize transferBatchSize localFreeListMax totalAllocFromHeap heldByThreads batchesRebalancedToThreads "+
 			"batchesRebalancedToGlobal",
 		column{head: "type", cell: func(r row) string {
-			identity := r.text("identity")
-			if identity == "" {
-				return "-"
-			}
-			if _, after, ok := strings.Cut(identity, "/"); ok {
+			if _, after, ok := strings.Cut(r.text("identity"), "/"); ok {
 				return after
 			}
-			return identity
+			return cmp.Or(r.text("identity"), "-")
 		}}), 0))
 
 	summary := table{title: "\nMemory Summary", heads: []string{"VmSize", "Pooled"}}

@@ -104,8 +104,7 @@ func (c *eventFeed) pollRouter(p *routerView) error {
 		c.fromLog = append(c.fromLog, p.router)
 		return c.addLogLines(p)
 	}
-	n, _ := number(own.first().get("eventsForgotten"))
-	c.forgotten += n
+	c.forgotten += own.first().number("eventsForgotten")
 	events, err := p.query("event", nil, 0)
 	if err == nil {
 		c.addEvents(events, p.router)
@@ -152,7 +151,7 @@ func (c *eventFeed) eventText(e row) string {
 	if why := e.text("reason"); why != "" {
 		text = strings.TrimPrefix(text+": "+why, ": ")
 	}
-	if n, _ := number(e.get("count")); n > 1 {
+	if n := e.number("count"); n > 1 {
 		text += fmt.Sprintf(" (%d times)", n)
 	}
 	return text
@@ -265,17 +264,14 @@ func (c *eventFeed) writeCSV(out io.Writer) {
 
 // writeJSON writes the events of one poll as a JSON document.
 func (c *eventFeed) writeJSON(s Screen) error {
-	events, fromLog, unasked := []any{}, []any{}, []any{}
+	events, unasked := []any{}, []any{}
 	for _, h := range c.events {
 		events = append(events, append(client.Map{{Key: "router", Value: h.router}}, h.object...))
-	}
-	for _, id := range c.fromLog {
-		fromLog = append(fromLog, id)
 	}
 	for _, r := range c.unreachable {
 		unasked = append(unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.reason))
 	}
-	return writeDocument(s, "events", c.opts, client.Map{
-		{Key: "events", Value: events}, {Key: "forgotten", Value: c.forgotten}, {Key: "fromLog", Value: fromLog}, {Key: "notKnown", Value: unasked},
+	return writeDocument(s.Out, s.Every > 0, "events", c.opts, client.Map{
+		{Key: "events", Value: events}, {Key: "forgotten", Value: c.forgotten}, {Key: "fromLog", Value: textList(c.fromLog)}, {Key: "notKnown", Value: unasked},
 	})
 }

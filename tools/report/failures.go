@@ -11,18 +11,15 @@ import (
 // printFailures implements --failures, which 1.19 lacks. It shows the lastError of listeners and connectors, and the router's
 // recentFailures for connections and links, whose entities no longer exist.
 func (p *routerView) printFailures(frame bool) error {
-	routers, err := p.query("router", nil, 0)
+	routers, err := p.queryAndFrame(frame, "router", nil, 0)
 	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	p.printTable(routers.attributeTable("Refused and Failed", selectColumns("router", failureCounts)))
 	if err := p.printEndpoints(); err != nil {
 		return err
 	}
-	recent, _ := routers.first().get("recentFailures").([]any)
+	recent := mapsIn(routers.first().get("recentFailures"))
 	p.printFailureTable("Refused and Failed Connections", "connect", recent)
 	p.printFailureTable("Expired Tokens", "token", recent)
 	p.printFailureTable("Refused Token Renewals", "renewal", recent)
@@ -47,7 +44,7 @@ func (p *routerView) recentFailures() ([]any, error) {
 }
 
 // printFailureTable prints the recent failures whose "what" starts with the given prefix, if there are any.
-func (p *routerView) printFailureTable(title, what string, recent []any) {
+func (p *routerView) printFailureTable(title, what string, recent []client.Map) {
 	keys := []string{"time", "count", "what", "where", "connectionId", "host", "container", "user"}
 	heads := []string{"time", "count", "what", "where", "conn id", "host", "container", "user"}
 	switch what {
@@ -59,8 +56,7 @@ func (p *routerView) printFailureTable(title, what string, recent []any) {
 	}
 	t := table{title: "\n" + title, heads: append(heads, "reason")}
 	keys = append(keys, "reason")
-	for _, item := range recent {
-		failure, _ := item.(client.Map)
+	for _, failure := range recent {
 		if !strings.HasPrefix(failure.Text("what"), what) {
 			continue
 		}

@@ -2,10 +2,8 @@ package report
 
 import (
 	"cmp"
-	"context"
 	"errors"
-	"strings"
-	"time"
+	"io"
 
 	"qdrouter/config"
 	"qdrouter/management/client"
@@ -132,57 +130,32 @@ var (
 )
 
 // writeJSON writes the report for all nodes as one JSON document. It writes nothing if any query fails.
-func (r Report) writeJSON(ctx context.Context, open Open, nodes []string, p *routerView) error {
+func (r Report) writeJSON(open Open, nodes []string, p *routerView) error {
 	routers := []any{}
-	date := p.opts.Now().UTC()
-	if len(nodes) == 0 {
-		info, err := p.query("router", []string{"id"}, 0)
-		if err != nil {
-			return err
-		}
-		of, err := r.routerObject(p, info.first().text("id"))
-		if err != nil {
-			return err
-		}
-		routers = append(routers, of)
-	}
-	for _, node := range nodes {
-		agent, err := open(ctx, strings.TrimPrefix(node, "amqp:/"))
-		if err != nil {
-			return err
-		}
-		p.agent, p.router = agent, nodeID(node)
-		of, err := r.routerObject(p, p.router)
-		if err != nil {
-			return err
+	add := func(id string) error {
+		p.listed = id
+		of := client.Map{{Key: "id", Value: id}}
+		for _, s := range r.sections {
+			v, err := s.build(p)
+			if err != nil {
+				return err
+			}
+			of = append(of, client.Entry{Key: s.Name, Value: v})
 		}
 		routers = append(routers, of)
+		return nil
 	}
-	indent := 2
-	if p.rates != nil {
-		indent = client.OneLine
-	}
-	text := client.AppendJSON(nil, client.Map{
-		{Key: "version", Value: int64(documentVersion)},
-		{Key: "date", Value: date.Format("2006-01-02T15:04:05.000000Z07:00")},
-		{Key: "report", Value: r.Name},
-		{Key: "routers", Value: routers},
-	}, indent)
-	_, err := p.out.Write(append(text, '\n'))
-	return err
-}
-
-func (r Report) routerObject(p *routerView, id string) (any, error) {
-	of := client.Map{{Key: "id", Value: id}}
-	p.listed = id
-	for _, s := range r.sections {
-		v, err := s.build(p)
-		if err != nil {
-			return nil, err
+	err := p.visitEach(open, nodes, func() error { return add(p.router) })
+	if nodes == nil {
+		var self *rows
+		if self, err = p.query("router", []string{"id"}, 0); err == nil {
+			err = add(self.first().text("id"))
 		}
-		of = append(of, client.Entry{Key: s.Name, Value: v})
 	}
-	return of, nil
+	if err != nil {
+		return err
+	}
+	return writeDocument(p.out, p.rates != nil, r.Name, p.opts, client.Map{{Key: "routers", Value: routers}})
 }
 
 // entities returns the entities of a type that accept selects, with all attributes. A nil accept selects every entity.
@@ -274,40 +247,17 @@ func (p *routerView) groupObjects() (any, error) {
 	return groups, nil
 }
 
-func (p *routerView) logObjects() (any, error) {
-	entries, err := p.agent.Log(p.ctx, max(p.opts.Limit, 0))
-	if err != nil {
-		return nil, err
-	}
-	log := []any{}
-	for _, e := range entries {
-		if len(e) < 6 {
-			continue
-		}
-		seconds, _ := number(e[5])
-		log = append(log, client.Map{
-			{Key: "date", Value: time.Unix(seconds, 0).UTC().Format(time.RFC3339)},
-			{Key: "module", Value: e[0]},
-			{Key: "level", Value: e[1]},
-			{Key: "text", Value: e[2]},
-			{Key: "file", Value: e[3]},
-			{Key: "line", Value: e[4]},
-		})
-	}
-	return log, nil
-}
-
-// writeDocument writes the JSON document of a network-wide report. It uses one line if the report refreshes.
-func writeDocument(s Screen, name string, opts Options, of client.Map) error {
+// writeDocument writes the JSON document of a report. It uses one line if the report refreshes.
+func writeDocument(out io.Writer, refreshes bool, name string, opts Options, of client.Map) error {
 	head := client.Map{
 		{Key: "version", Value: int64(documentVersion)},
 		{Key: "date", Value: opts.Now().UTC().Format("2006-01-02T15:04:05.000000Z07:00")},
 		{Key: "report", Value: name},
 	}
 	indent := 2
-	if s.Every > 0 {
+	if refreshes {
 		indent = client.OneLine
 	}
-	_, err := s.Out.Write(append(client.AppendJSON(nil, append(head, of...), indent), '\n'))
+	_, err := out.Write(append(client.AppendJSON(nil, append(head, of...), indent), '\n'))
 	return err
 }

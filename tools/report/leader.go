@@ -30,15 +30,11 @@ func Redirects(ctx context.Context, agent *client.Agent) (list []Redirect, err e
 	if err != nil {
 		return nil, err
 	}
-	count := 0
-	for range brokers.all() {
-		count++
-	}
 	for b := range brokers.all() {
 		if b.text("state") != "following" {
 			continue
 		}
-		r := Redirect{Refusal: b.text("lastError"), Only: count == 1}
+		r := Redirect{Refusal: b.text("lastError"), Only: brokers.Len() == 1}
 		leader, routed, err := p.leaderOf(b.text("name"))
 		if err != nil {
 			return nil, err

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"qdrouter/internal/problem"
-	"qdrouter/management/client"
 )
 
 // This file reports the traffic on connections between routers (MG 7.10).
@@ -20,11 +19,8 @@ func leadsToRouter(conn row) bool {
 
 // printNeighbours implements --neighbours.
 func (p *routerView) printNeighbours(frame bool) error {
-	conns, err := p.query("connection", append([]string{"identity", "container", "role", "compression", "wireBytes", "uncompressedBytes"}, trafficAttributes...), 0)
+	conns, err := p.queryAndFrame(frame, "connection", append([]string{"identity", "container", "role", "compression", "wireBytes", "uncompressedBytes"}, trafficAttributes...), 0)
 	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	t := table{title: "Neighbours", heads: []string{"id", "router", "role", "round trip", "sent", "received", "queueing", "saturated", "compression"}}
@@ -80,13 +76,8 @@ type share struct {
 }
 
 func sharesOf(conn row) (shares []share) {
-	list, _ := conn.get("usedBy").([]any)
-	for _, item := range list {
-		m, _ := item.(client.Map)
-		bytes, _ := m.Get("bytesPerSecond")
-		limited, _ := m.Get("limited")
-		rate, _ := number(bytes)
-		shares = append(shares, share{m.Text("address"), peerIdentity{m.Text("host"), m.Text("container"), m.Text("user")}, rate, limited == true})
+	for _, m := range mapsIn(conn.get("usedBy")) {
+		shares = append(shares, share{m.Text("address"), peerIdentity{m.Text("host"), m.Text("container"), m.Text("user")}, m.Number("bytesPerSecond"), isSet(m, "limited")})
 	}
 	return shares
 }

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 
 	"qdrouter/management/client"
@@ -8,21 +9,13 @@ import (
 
 // printPolicy implements -p (MG 13.12).
 func (p *routerView) printPolicy(frame bool) error {
-	policies, err := p.query("policy", nil, 0)
+	policies, err := p.queryAndFrame(frame, "policy", nil, 0)
 	if err != nil {
-		return err
-	}
-	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	texts := selectColumns("policy", "policyDir defaultVhost")
 	for i, c := range texts {
-		texts[i].cell = func(r row) string {
-			if s := c.cell(r); s != "" {
-				return s
-			}
-			return "(nil)"
-		}
+		texts[i].cell = func(r row) string { return cmp.Or(c.cell(r), "(nil)") }
 	}
 	p.printTable(policies.attributeTable("Policy Configuration", append(
 		selectColumns("policy", "maxConnections maxMessageSize enableVhostPolicy enableVhostNamePatterns"), texts...)))

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"strconv"
 	"time"
 
@@ -39,10 +40,7 @@ func (r *rates) perSecond(key counterKey, value any) (rate float64, ok bool) {
 
 // perSecond returns the rate of one counter of an entity.
 func (r row) perSecond(attribute string) (rate float64, ok bool) {
-	identity := r.text("identity")
-	if identity == "" {
-		identity = r.text("name")
-	}
+	identity := cmp.Or(r.text("identity"), r.text("name"))
 	return r.rows.rates.perSecond(counterKey{r.rows.router, r.rows.entityType, identity, attribute}, r.get(attribute))
 }
 

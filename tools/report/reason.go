@@ -77,74 +77,66 @@ func (r reason) explanation() string { return strings.TrimSpace(r.cause + " " + 
 // nextStep returns the step to suggest, if any. The only commands that change anything close the connection of a stuck client, or
 // forget a broker.
 func (r reason) nextStep() step {
-	show := func(report, advice string) step { return r.option.qdstat(report).advising(advice) }
 	if r.relay || r.option == (routerOption{}) || r.next != (step{}) {
 		return r.next
 	}
 	switch r.code {
 	case codeUnsettled, codeNoCredit, codeNotReading, codeDraining:
 		if r.connection == "" || r.keepOpen {
-			return show("--clients", "")
+			return r.option.qdstat("--clients")
 		}
 		return step{r.option.command("qdmanage", "update", "--type", "connection").Option("--id", r.connection).Words("adminStatus=deleted"),
 			"if the client is stuck: closes all its links, returns its unsettled messages to their queue or sender, " +
 				"and deletes its temporary queues and non-durable subscriptions"}
-	case codeBrokerDown, codeRefused:
-		return show("--failures", "")
-	case codeRateLimit:
-		return show("--vhostgroups", problem.RateLimit.Describe().Remedy)
-	case codeSaturated:
-		return show("--neighbours", problem.Saturated.Describe().Remedy)
-	case codeMerging:
-		return show("--log", "")
 	case codeMergeFailed:
 		return r.option.qdmanage("query", "--type", "subscription")
-	case codeOtherSite, codeCopy:
-		return show("--replication", "")
-	case codeNoLeader, codeNotStored:
-		return show("--cluster", "")
-	case codeDiskFull:
-		return show("--queues", "consume messages or free disk space; never delete files in dataDir")
-	case codeDiskFailed:
-		return show("--log", "fix the disk, then restart the router")
-	case codeQueueFull:
-		return show("--queues", "add consumers, or raise the limit")
-	case codeForwardSource:
-		return show("--queues", "create the target, make space in it, or restore the path to it")
-	case codeForwardShards:
-		return show("--queues", compare.SharedName.Remedy())
-	case codeUndeliverable:
-		return show("--log", "create that queue or a subscription on the same broker, or make space in it")
-	case codeExpired:
-		return show("--queues", "consume sooner, or raise the time to live")
-	case codeDropped, codeDuplicates, codeUnmatched, codeNotRouted:
-		return show("--queues", "")
-	case codeRedelivered:
-		return show("--clients", "fix the consumer; maxDeliveryAttempts limits only deliveries that it reports as failed")
-	case codeRejected:
-		return show("--clients", "the consumer's log should have the cause")
-	case codeDispatchRouter:
-		return show("--clients", "connect the subscribers to a qdrouter, or upgrade the Dispatch router")
-	case codeWildcard:
-		return show("--topics", "unsubscribe, and subscribe again with * or # under a topicTemplate")
-	case codeNotConnected:
-		return show("--cluster", problem.LeaderUnreachable.Describe().Remedy)
-	case codeNoSubscription:
-		return show("--topics", "")
 	case codeMismatch:
 		return r.option.qdmanage("query", "--type", "address").advising(compare.AddressDiffers.Remedy())
+	}
+	if shown, ok := reportOfCode[r.code]; ok {
+		return r.option.qdstat(shown.option).advising(shown.advice)
 	}
 	return step{}
 }
 
-// blockedReason parses the blockedReason attribute of an entity, which is null unless messages are blocked.
-func (s *routerState) blockedReason(r row) (reason, bool) {
-	return s.parseReason(r.get("blockedReason"))
+// reportOfCode has the report of qdstat that shows more about a reason, and the advice that goes with it.
+var reportOfCode = map[reasonCode]struct{ option, advice string }{
+	codeBrokerDown:     {"--failures", ""},
+	codeRefused:        {"--failures", ""},
+	codeRateLimit:      {"--vhostgroups", problem.RateLimit.Describe().Remedy},
+	codeSaturated:      {"--neighbours", problem.Saturated.Describe().Remedy},
+	codeMerging:        {"--log", ""},
+	codeOtherSite:      {"--replication", ""},
+	codeCopy:           {"--replication", ""},
+	codeNoLeader:       {"--cluster", ""},
+	codeNotStored:      {"--cluster", ""},
+	codeDiskFull:       {"--queues", "consume messages or free disk space; never delete files in dataDir"},
+	codeDiskFailed:     {"--log", "fix the disk, then restart the router"},
+	codeQueueFull:      {"--queues", "add consumers, or raise the limit"},
+	codeForwardSource:  {"--queues", "create the target, make space in it, or restore the path to it"},
+	codeForwardShards:  {"--queues", compare.SharedName.Remedy()},
+	codeUndeliverable:  {"--log", "create that queue or a subscription on the same broker, or make space in it"},
+	codeExpired:        {"--queues", "consume sooner, or raise the time to live"},
+	codeDropped:        {"--queues", ""},
+	codeDuplicates:     {"--queues", ""},
+	codeUnmatched:      {"--queues", ""},
+	codeNotRouted:      {"--queues", ""},
+	codeRedelivered:    {"--clients", "fix the consumer; maxDeliveryAttempts limits only deliveries that it reports as failed"},
+	codeRejected:       {"--clients", "the consumer's log should have the cause"},
+	codeDispatchRouter: {"--clients", "connect the subscribers to a qdrouter, or upgrade the Dispatch router"},
+	codeWildcard:       {"--topics", "unsubscribe, and subscribe again with * or # under a topicTemplate"},
+	codeNotConnected:   {"--cluster", problem.LeaderUnreachable.Describe().Remedy},
+	codeNoSubscription: {"--topics", ""},
 }
 
-func (s *routerState) parseReason(blockedReason any) (reason, bool) {
-	m, ok := blockedReason.(client.Map)
-	if !ok {
+// blockedReason parses the blockedReason attribute of an entity, which is null unless messages are blocked.
+func (s *routerState) blockedReason(r row) (reason, bool) {
+	m, _ := r.get("blockedReason").(client.Map)
+	return s.parseReason(m)
+}
+
+func (s *routerState) parseReason(m client.Map) (reason, bool) {
+	if m == nil {
 		return reason{}, false
 	}
 	why := reason{reporter: s, code: reasonCode(m.Text("code")), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
@@ -153,12 +145,11 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
 	}
-	if why.code == codeRateLimit { // --doctor reports the user instead of each address
+	if why.code == codeRateLimit || why.code == codeSaturated { // --doctor reports the user or the connection instead of each address
 		why.severity, why.relay = severityNormal, false
-		why.hint = "The limit only delays messages, and all of the user's connections to that router share it."
 	}
-	if why.code == codeSaturated { // --doctor reports the connection instead of each address
-		why.severity, why.relay = severityNormal, false
+	if why.code == codeRateLimit {
+		why.hint = "The limit only delays messages, and all of the user's connections to that router share it."
 	}
 	if why.code == codePathLost { // why.router is the one that cannot be reached
 		why.next = s.targetOption().qdstat("-n")

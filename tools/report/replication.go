@@ -22,15 +22,13 @@ func (p *routerView) printReplication(frame bool) error {
 			tables = append(tables, rows.table(part.title, part.shown, 0))
 		}
 	}
-	copies, err := p.replicatedQueues()
+	shown := selectColumns("queue", "name broker site msgDepth byteDepth replicaState")
+	queues, err := p.queryAndFrame(frame, "queue", p.attributesOf("queue", append(shown, column{reads: "generateQueueEvents"})), p.opts.Limit)
 	if err != nil {
 		return err
 	}
-	if len(copies.rows) > 0 {
-		tables = append(tables, copies)
-	}
-	if err := p.printFrame(frame); err != nil {
-		return err
+	if copies := queues.where(isReplicated); copies.Len() > 0 {
+		tables = append(tables, copies.table("Queues", shown, -1))
 	}
 	for _, note := range p.unlisted {
 		fmt.Fprintln(p.out, p.safeLine(note))
@@ -50,30 +48,6 @@ func (p *routerView) printReplication(frame bool) error {
 // isReplicated reports whether a queue is replicated to or from another site.
 func isReplicated(queue row) bool {
 	return queue.text("site") != "log" && (queue.text("site") != "live" || queue.number("generateQueueEvents") != 0)
-}
-
-// replicatedQueues returns the table of the queues that are replicated to or from another site.
-func (p *routerView) replicatedQueues() (table, error) {
-	shown := selectColumns("queue", "name broker site msgDepth byteDepth replicaState")
-	t := table{title: "Queues"}
-	for _, c := range shown {
-		t.heads = append(t.heads, c.head)
-	}
-	all, err := p.queryColumns("queue", append(shown, column{reads: "generateQueueEvents"}))
-	if err != nil {
-		return t, err
-	}
-	for q := range all.all() {
-		if !isReplicated(q) {
-			continue
-		}
-		cells := make([]string, len(shown))
-		for i, c := range shown {
-			cells[i] = c.cell(q)
-		}
-		t.add(cells...)
-	}
-	return t, nil
 }
 
 // explainReplication adds a reason if site replication makes the address's queue or topic unavailable or blocks its senders. served says
@@ -128,8 +102,7 @@ func (n *snapshot) standbyFor(broker string) *routerState {
 		s := hosted[i].at
 		status := s.readNameStatus(name)
 		n.noteOwner(s, name, status)
-		blocked, _ := status.Get("blockedReason")
-		if why, _ := s.parseReason(blocked); why.awaited == broker {
+		if why, _ := s.parseReason(status.Map("blockedReason")); why.awaited == broker {
 			return s
 		}
 	}

@@ -146,25 +146,31 @@ func (r Report) run(ctx context.Context, open Open, address string, opts Options
 		nodes = nil
 	}
 	if opts.JSON {
-		return r.writeJSON(ctx, open, nodes, p)
+		return r.writeJSON(open, nodes, p)
 	}
 	if nodes == nil {
 		return r.show(p, true)
 	}
 	p.printDate()
-	for _, node := range nodes {
-		p.agent, err = open(ctx, strings.TrimPrefix(node, "amqp:/"))
-		if err != nil {
-			return err
-		}
-		p.router = nodeID(node)
+	return p.visitEach(open, nodes, func() error {
 		fmt.Fprintf(out, "Router  %s\n\n", p.safeLine(p.router))
-		if err := r.show(p, false); err != nil {
-			return err
+		err := r.show(p, false)
+		if err == nil {
+			fmt.Fprintln(out)
 		}
-		fmt.Fprintln(out)
+		return err
+	})
+}
+
+// visitEach turns p to the agent of each node in turn, and calls visit, until something fails.
+func (p *routerView) visitEach(open Open, nodes []string, visit func() error) (err error) {
+	for i := 0; i < len(nodes) && err == nil; i++ {
+		p.router = nodeID(nodes[i])
+		if p.agent, err = open(p.ctx, strings.TrimPrefix(nodes[i], "amqp:/")); err == nil {
+			err = visit()
+		}
 	}
-	return nil
+	return err
 }
 
 // nodeID takes the router's id from the address of its agent,
@@ -252,4 +258,25 @@ func (p *routerView) printFrame(wanted bool) error {
 	}
 	fmt.Fprintln(p.out)
 	return nil
+}
+
+// queryAndFrame is query followed by printFrame, so that a refused query prints nothing.
+func (p *routerView) queryAndFrame(frame bool, entityType string, attributes []string, limit int) (*rows, error) {
+	found, err := p.query(entityType, attributes, limit)
+	if err == nil {
+		err = p.printFrame(frame)
+	}
+	return found, err
+}
+
+// printList prints the frame and a table of the entities of a type, as rows.table sorts it. If there are none, the line ifEmpty
+// follows the title, unless it is "".
+func (p *routerView) printList(frame bool, title, entityType string, shown []column, sortBy int, ifEmpty string) error {
+	found, err := p.queryAndFrame(frame, entityType, p.attributesOf(entityType, shown), p.opts.Limit)
+	if err == nil && found.Len() == 0 && ifEmpty != "" {
+		fmt.Fprintf(p.out, "%s\n%s\n", title, ifEmpty)
+	} else if err == nil {
+		p.printTable(found.table(title, shown, sortBy))
+	}
+	return err
 }

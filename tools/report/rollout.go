@@ -181,7 +181,7 @@ func writeRolloutJSON(entries []rolloutEntry, opts Options, out io.Writer) error
 			{Key: "sharedSerial", Value: serial}, {Key: "error", Value: fault},
 		})
 	}
-	return writeDocument(Screen{Out: out}, "rollout", opts, client.Map{{Key: "routers", Value: routers}})
+	return writeDocument(out, false, "rollout", opts, client.Map{{Key: "routers", Value: routers}})
 }
 
 // maxFaultsShown is how many different errors are printed for one serial or state.

@@ -54,6 +54,12 @@ func (r *rows) all() func(func(row) bool) {
 	}
 }
 
+// where returns the entities that accept selects.
+func (r rows) where(accept func(row) bool) *rows {
+	r.Table = r.Where(func(values []any) bool { return accept(row{&r, values}) })
+	return &r
+}
+
 // first returns the first entity, or an empty row if there is none.
 func (r *rows) first() row {
 	for first := range r.all() {

@@ -142,19 +142,19 @@ func (s *survey) startingRouter(ctx context.Context, open Open, address string) 
 	if !here.edge {
 		return here, nil
 	}
-	uplinks, err := here.queryIfAllowed("connection", "role", "dir", "active", "container")
+	peers, err := here.peers()
 	if err != nil {
 		return nil, err
 	}
-	for c := range uplinks.all() {
-		if c.text("role") != "edge" || c.text("dir") != "out" || !c.isTrue("active") {
+	for _, c := range peers {
+		if !c.uplink {
 			continue
 		}
-		beyond, err := surveyOne(ctx, open, "_topo/0/"+c.text("container")+"/$management", s.opts)
+		beyond, err := surveyOne(ctx, open, "_topo/0/"+c.container+"/$management", s.opts)
 		if err == nil {
 			return beyond.routers[0], nil
 		}
-		hub := silentRouter(c.text("container"), err)
+		hub := silentRouter(c.container, err)
 		if client.Class(err) != "Timeout" {
 			hub.reason, hub.forbidden = "it does not allow this user or edge router to query it or the routers behind it", compare.IsForbidden(err)
 		}

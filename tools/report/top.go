@@ -27,19 +27,16 @@ type traffic struct {
 
 // addLink adds a link with the given delivery rate.
 func (f *traffic) addLink(l row, perSecond float64) {
-	blocked, _ := number(l.get("zeroCreditSeconds"))
-	waiting, _ := number(l.get("undeliveredCount"))
-	unsettled, _ := number(l.get("unsettledCount"))
 	if l.text("linkDir") == "in" {
 		f.in += perSecond
 		f.senders++
-		f.blocked = max(f.blocked, blocked)
+		f.blocked = max(f.blocked, l.number("zeroCreditSeconds"))
 		return
 	}
 	f.out += perSecond
 	f.receivers++
-	f.undelivered += waiting
-	f.unsettled += unsettled
+	f.undelivered += l.number("undeliveredCount")
+	f.unsettled += l.number("unsettledCount")
 }
 
 // compareBusiest orders by message rate, then by backlog, then by time without credit, highest first.
@@ -128,7 +125,7 @@ func (r *topView) draw(s Screen) error {
 		}
 	}
 	if r.opts.JSON {
-		return r.writeJSON(Screen{Out: s.Out, Every: s.Every})
+		return r.writeJSON(s)
 	}
 	var b strings.Builder
 	if s.Terminal && s.Every > 0 {
@@ -386,5 +383,5 @@ func (r *topView) writeJSON(s Screen) error {
 		}
 		return all
 	}
-	return writeDocument(s, "top", r.opts, client.Map{{Key: "addresses", Value: list(r.addresses, false)}, {Key: "clients", Value: list(r.peers, true)}})
+	return writeDocument(s.Out, s.Every > 0, "top", r.opts, client.Map{{Key: "addresses", Value: list(r.addresses, false)}, {Key: "clients", Value: list(r.peers, true)}})
 }

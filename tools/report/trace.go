@@ -46,23 +46,22 @@ type traceResult struct {
 // Trace shows the routes, router by router, from the router at agent to the receivers of an address. It sends them a test message
 // only if send is not nil. Round-trip times are measured with requests to each router's agent, which take the same routes.
 func Trace(ctx context.Context, open Open, agent, address string, opts Options, send Sender, out io.Writer) error {
-	first, err := surveyOne(ctx, open, agent, opts)
-	if err != nil {
-		return err
-	}
 	s, err := newSurvey(ctx, open, agent, opts)
 	if err != nil {
 		return err
 	}
-	t := &traceResult{opts: opts, address: address, from: first.routers[0].router, roundTrip: map[string]time.Duration{}}
+	t := &traceResult{opts: opts, address: address, from: s.first.router, roundTrip: map[string]time.Duration{}}
 	n, w := takeSnapshot(s, address), routingTables{}
 	t.notKnown = n.notKnown()
 	for _, p := range n.routers {
-		if err := t.queryRouter(p.routerView, w); err != nil {
+		if err := t.queryRouter(p, w); err != nil {
 			t.notKnown = append(t.notKnown, fmt.Sprintf("router %s did not answer: %s", p.router, err))
 		}
 	}
 	q := n.address(address)
+	for _, e := range q.entries {
+		t.distribution = cmp.Or(t.distribution, e.distribution)
+	}
 	t.routes = w.routes(t.from, q.links)
 	switch {
 	case send == nil:
@@ -78,42 +77,22 @@ func Trace(ctx context.Context, open Open, agent, address string, opts Options, 
 	return nil
 }
 
-// queryRouter records a router's next hops, its distribution for the address, and its round-trip time.
-func (t *traceResult) queryRouter(p *routerView, w routingTables) error {
+// queryRouter records a router's next hops and its round-trip time.
+func (t *traceResult) queryRouter(p *routerState, w routingTables) error {
 	w[p.router] = map[string]nextHop{}
-	if p.edge { // all traffic to and from other routers uses the uplink
-		peers, err := p.queryIfAllowed("connection", "role", "dir", "active", "container")
-		if err != nil {
-			return err
-		}
-		for c := range peers.all() {
-			if c.text("role") == "edge" && c.text("dir") == "out" && c.isTrue("active") {
-				w[p.router][""] = nextHop{router: c.text("container")}
-			}
-		}
-	} else {
+	if p.uplink != "" { // all traffic to and from other routers uses the uplink
+		w[p.router][""] = nextHop{router: p.uplink}
+	} else if !p.edge {
 		nodes, err := p.queryIfAllowed("router.node")
 		if err != nil {
 			return err
 		}
 		for n := range nodes.all() {
-			id := n.text("id")
-			cost, _ := number(n.get("cost"))
+			id, cost := n.text("id"), n.number("cost")
 			if next := n.text("nextHop"); next != "" && next != "(self)" {
 				w[p.router][id] = nextHop{next, cost}
 			} else if id != p.router && !n.isLost() {
 				w[p.router][id] = nextHop{id, cost}
-			}
-		}
-	}
-	if t.distribution == "" {
-		addresses, err := p.queryIfAllowed("router.address", "name", "distribution")
-		if err != nil {
-			return err
-		}
-		for a := range addresses.all() {
-			if at := parseAddress(a.get("name")); at.class == "mobile" && at.text == t.address {
-				t.distribution = a.text("distribution")
 			}
 		}
 	}
@@ -278,7 +257,7 @@ func (t *traceResult) print(out io.Writer) {
 }
 
 func (t *traceResult) writeJSON(out io.Writer) error {
-	routes, unasked := []any{}, []any{}
+	routes := []any{}
 	for _, r := range t.routes {
 		hops, clients := []any{}, []any{}
 		for _, hop := range r.hops {
@@ -289,11 +268,8 @@ func (t *traceResult) writeJSON(out io.Writer) error {
 		}
 		routes = append(routes, client.Map{{Key: "to", Value: r.to}, {Key: "cost", Value: r.cost}, {Key: "hops", Value: hops}, {Key: "receivers", Value: clients}})
 	}
-	for _, text := range t.notKnown {
-		unasked = append(unasked, text)
-	}
-	return writeDocument(Screen{Out: out}, "trace", t.opts, client.Map{
+	return writeDocument(out, false, "trace", t.opts, client.Map{
 		{Key: "address", Value: t.address}, {Key: "from", Value: t.from}, {Key: "distribution", Value: t.distribution},
-		{Key: "routes", Value: routes}, {Key: "sent", Value: t.sent}, {Key: "notKnown", Value: unasked},
+		{Key: "routes", Value: routes}, {Key: "sent", Value: t.sent}, {Key: "notKnown", Value: textList(t.notKnown)},
 	})
 }

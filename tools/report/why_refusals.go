@@ -43,8 +43,7 @@ func (a *addressState) hasClient(dir string) bool {
 // failureText describes an entry of recentFailures: the peer, the address and the reason.
 func failureText(f client.Map) string {
 	text := problem.FailureText(f.Text("what"), problem.Peer{Host: f.Text("host"), Container: f.Text("container"), User: f.Text("user")}, f.Text("address"), f.Text("reason"))
-	v, _ := f.Get("count")
-	if n, _ := number(v); n > 1 {
+	if n := f.Number("count"); n > 1 {
 		text += fmt.Sprintf(" (%d times, last at %s)", n, f.Text("time"))
 	}
 	return text

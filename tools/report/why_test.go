@@ -131,7 +131,7 @@ func TestSuggestedCommandSelectsTheRouterOfTheReason(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if why, _ := s.parseReason(blocked); !strings.HasPrefix((Options{}).stepText(why.nextStep()), "qdstat "+want+" --queues") {
+		if why, _ := s.parseReason(blocked.(client.Map)); !strings.HasPrefix((Options{}).stepText(why.nextStep()), "qdstat "+want+" --queues") {
 			t.Errorf("the step for router %s is %q, want the option %s", router, Options{}.stepText(why.nextStep()), want)
 		}
 	}
