@@ -8,6 +8,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/problem"
+	"qdrouter/router/internal/annotation"
 	"qdrouter/router/internal/control"
 	"qdrouter/router/internal/edgeproto"
 	"qdrouter/router/internal/gate"
@@ -373,11 +374,14 @@ func (p *addressProxy) updateBinding() {
 func (m *message) redirectToUplink() {
 	up := m.in.beyond
 	f := up.fwd.Load()
-	if f.paths() == 0 {
+	if f.outs.len() == 0 {
 		return
 	}
 	if m.to != nil && m.to.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" { // forward the address with its tenant prefix (EDGE 2.7)
 		m.notes.To = []byte(m.to.key.Text())
+	}
+	if m.notes.To != nil && f.outs.at(0).conn.exchangesLists() { // Qpid Dispatch would pass the mark on to consumers
+		m.notes.Uplink = annotation.Uncounted
 	}
 	m.to = up
 	m.fwd = f

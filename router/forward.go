@@ -198,10 +198,11 @@ func (cr *connReader) countOffered(m *message, a *addressEntry) {
 
 // isUncountedAtEdge reports whether an edge router has certainly relayed m for an anonymous sender
 // without counting it. It has counted a multicast that its own consumers got too. A message with
-// an address annotation may be a named sender's, on a streaming link.
+// an address annotation may be a named sender's, on a streaming link, so the edge router marks
+// those that it has not counted, such as a tenant's.
 func (cr *connReader) isUncountedAtEdge(m *message) bool {
 	isRelayed := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior
-	return isRelayed && m.notes.To == nil && m.notes.Uplink == 0
+	return isRelayed && (m.notes.IsUncounted || (m.notes.To == nil && m.notes.Uplink == 0))
 }
 
 // countIngress counts a delivery that an endpoint sent to an address (RT 6.2).

@@ -34,6 +34,7 @@ type Section struct {
 	HasRouterEntries bool     // the section has router entries, which must be replaced or removed
 	Stream           bool
 	StreamStripped   bool // the section had KeyStream, but Parse was told to ignore the routers' entries
+	IsUncounted      bool // the previous router has marked the message as [Uncounted]
 
 	To, Ingress []byte
 	Requester   []byte
@@ -112,7 +113,11 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 			w, _ := v.Int()
 			n.Withheld |= uint8(w)
 		case keyUplink:
-			n.Uplink, _ = v.Int()
+			if mark, _ := v.Int(); mark == Uncounted {
+				n.IsUncounted = true
+			} else {
+				n.Uplink = mark
+			}
 		case KeyExchanges:
 			if k, _ := v.Int(); k == Evaluated {
 				n.Exchanges = Evaluated
@@ -285,3 +290,7 @@ const MaxExchanges = 8
 // Evaluated, as [Section.Exchanges], marks a copy for the consumers of an exchange's own address,
 // to which bindings have been applied (RT X3).
 const Evaluated = 127
+
+// Uncounted, as [Section.Uplink], marks a message that an edge router has relayed without counting
+// it for its address (RT 6.2). The mark lasts one hop, because Parse keeps it only as IsUncounted.
+const Uncounted = -1

@@ -199,6 +199,44 @@ func TestAnonymousMessagesOfAnEdgeCountOnce(t *testing.T) {
 	}
 }
 
+// A tenant's message names its address in an annotation. So does a named sender's large message,
+// which the edge router has already counted.
+func TestMessagesOfATenantAtAnEdgeCountOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		kind             SenderKind
+		address, body    string
+		hasLocalConsumer bool
+		want             figures
+	}{
+		"anonymous":          {Anonymous, "orders", "m", false, figures{"H in": 3, "H out": 3}},
+		"anonymous, large":   {Anonymous, "orders", LargeBody(600_000), false, figures{"H in": 3, "H out": 3}},
+		"named, large":       {Named, "orders", LargeBody(600_000), false, figures{"S in": 3, "H out": 3}},
+		"multicast":          {Anonymous, "news", "m", false, figures{"H in": 3, "H out": 3}},
+		"multicast to local": {Anonymous, "news", "m", true, figures{"S in": 3, "S out": 3, "H out": 3}},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			multicast := Section("address", Attributes{"prefix": "acme/news", "distribution": "multicast"})
+			hub := Interior(t, "H", multicast)
+			edge := Edge(t, "S", multicast).Join(hub)
+			port := edge.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"})
+			n, address := startMonitored(t, hub, hub, edge), "acme/"+c.address
+			time.Sleep(5 * time.Second)
+			n.openConsole()
+			acceptAllAt(t, hub, address)
+			if c.hasLocalConsumer {
+				acceptAllAt(t, edge, address)
+			}
+			sender := Dial(t, port).Session().Sender(c.kind, c.address)
+			sender.Put(Text(c.body), Text(c.body), Text(c.body))
+			n.expectLedger("after three messages", address, c.want)
+
+			defer repeatEvery(50*time.Millisecond, func() { sender.Send(Text("m")) })()
+			expectFigures(t, "the console", figures{"addresses " + address + " rateIn": 20}, 0.1, n.console)
+		})
+	}
+}
+
 // repeatEvery calls f in the background until the returned function is called.
 func repeatEvery(period time.Duration, f func()) (stop func()) {
 	stopping, stopped := make(chan struct{}), make(chan struct{})
