@@ -12,7 +12,7 @@ const (
 	fromClientCounts countSource = iota // the router counts them (RT 6.2)
 
 	// Qpid Dispatch and release 0.5.0 count an edge connection as a client. Their totals are those of
-	// the links that clients have attached now, and so are lower bounds.
+	// the links that clients have attached now.
 	fromLinks           // the rates are those of the links too
 	fromLinksAndIngress // the router has no edge connection now, so its addresses have the clients' rates
 )

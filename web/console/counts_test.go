@@ -64,8 +64,8 @@ func TestQpidDispatchShowsOnlyWhatItsClientsDid(t *testing.T) {
 			r.update(tables, start.Add(time.Duration(second)*time.Second))
 		}
 		a := buildSnapshot("A", map[string]*polledRouter{"A": r}, nil, start).Addresses[0]
-		got := fmt.Sprintf("total %d, at least %v, in %v/s, out %v/s", a.Total, a.AtLeast, a.RateIn, a.RateOut)
-		want := fmt.Sprintf("total 120, at least true, in 20/s, out %d/s", map[bool]int{true: 70, false: 20}[hasEdge])
+		got := fmt.Sprintf("total %d, in %v/s, out %v/s", a.Total, a.RateIn, a.RateOut)
+		want := fmt.Sprintf("total 120, in 20/s, out %d/s", map[bool]int{true: 70, false: 20}[hasEdge])
 		if got != want {
 			t.Errorf("with an edge router %v: %s, want %s", hasEdge, got, want)
 		}

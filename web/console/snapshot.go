@@ -17,7 +17,6 @@ func buildSnapshot(self string, routers map[string]*polledRouter, lost map[strin
 	n.addStorage(routers, lost)
 	addresses, hosted := map[string]*addressRow{}, n.hostedAddresses()
 	n.Hops = hopsOf(routers)
-	isPartial := len(lost) > 0 // some clients' messages may be missing from the totals
 	for _, id := range sortedKeys(routers) {
 		s := routers[id]
 		row := s.state
@@ -25,7 +24,6 @@ func buildSnapshot(self string, routers map[string]*polledRouter, lost map[strin
 		if !s.polledAt.IsZero() {
 			row.Age = int64(now.Sub(s.polledAt).Seconds())
 		}
-		isPartial = isPartial || s.source != fromClientCounts || s.pollError != ""
 		n.Rated = n.Rated && (s.rates.before != nil || s.pollError != "")
 		n.Clients = append(n.Clients, s.clients...)
 		n.Failures = append(n.Failures, s.failed...)
@@ -55,7 +53,6 @@ func buildSnapshot(self string, routers map[string]*polledRouter, lost map[strin
 		if !isUsed && hosted[name].routers == nil {
 			continue
 		}
-		a.AtLeast = isPartial
 		queued := slices.ContainsFunc(a.At, func(at *addressAt) bool { return at.queued })
 		for _, at := range a.At {
 			a.RateOut += at.rateOut

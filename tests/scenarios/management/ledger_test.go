@@ -22,10 +22,9 @@ import (
 type consoleView struct {
 	Searching bool
 	Addresses []struct {
-		Name    string
-		Total   float64
-		AtLeast bool
-		At      []struct {
+		Name  string
+		Total float64
+		At    []struct {
 			Router  string
 			In, Out float64
 		}
@@ -329,9 +328,6 @@ func TestRouterThatDoesNotRespondHasNoRate(t *testing.T) {
 			if got[name] != 0 {
 				t.Errorf("%s is %v, want 0", name, got[name])
 			}
-		}
-		if a := n.view().Addresses; len(a) == 0 || !a[len(a)-1].AtLeast {
-			t.Errorf("the addresses are %+v, want a total that is only a lower bound", a)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func TestConsoleCountsEachMessageOnce(t *testing.T) {
 	}
 	c := openConsoleAt(n, t, "A")
 	c.open("addresses?address=orders")
-	c.waitFor("the total and the routers' shares", `/Total sent\s+300\s/.test(document.querySelector("aside")?.innerText) &&
+	c.waitFor("the total and the routers' shares", `/Total sent\s+at least 300\s/.test(document.querySelector("aside")?.innerText) &&
 		[...document.querySelectorAll("aside tbody tr")].map(row => row.innerText.replace(/\s+/g, " ").trim()).sort().join() == "R 0 300,S 300 0"`)
 
 	go acceptAll(t, attachReceiver(n, "R", "reader", "local", 100))
@@ -43,6 +43,20 @@ func TestConsoleCountsEachMessageOnce(t *testing.T) {
 	n.Nodes["R"].Proc.Pause(t)
 	defer n.Nodes["R"].Proc.Resume(t)
 	c.waitFor("no rate while the frozen router is not yet lost", `document.body.innerText.includes("no traffic at the routers that answer") && !document.querySelector("[data-lost]")`)
+}
+
+// The router that has counted five of the queue's seven messages stops before the console is opened.
+func TestConsoleSaysWhatATotalCovers(t *testing.T) {
+	t.Parallel()
+	n := testnet.New(t, "S>A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{"A": consoleListener + "queue { name: jobs }\n"}})
+	rig.SendAccepted(t, n.URL("S"), "jobs", 5)
+	rig.SendAccepted(t, n.URL("A"), "jobs", 2)
+	n.Nodes["S"].Proc.Terminate(t)
+	c := openConsoleAt(n, t, "A")
+	c.open("addresses?address=jobs")
+	c.waitIn("aside", "Total sent at least 2 Waiting in queues 7",
+		"Each router counts since its start, and may reset the counts of an unused address. Routers that have stopped are not included.")
+	c.checkFits()
 }
 
 func TestConsoleTellsDroppedFromMovedDeadLetters(t *testing.T) {

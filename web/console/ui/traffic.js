@@ -70,6 +70,12 @@ function pathOf(address, anonymous, network) {
   return on;
 }
 
+/** Says what the total and the routers' counts cover. No router knows whether they are complete. */
+function scopeOfCounts(network) {
+  const scope = "Each router counts since its start, and may reset the counts of an unused address. Routers that have stopped are not included.";
+  return network.routers.some((r) => r.dispatch) ? `${scope} For Qpid Dispatch, only the links that are attached now are counted.` : scope;
+}
+
 function Address({ address, tap, store, filter, go }) {
   const { network, history } = store;
   const { answer, error } = useLinksOf(address.name, network);
@@ -99,7 +105,7 @@ function Address({ address, tap, store, filter, go }) {
         ["Senders", count(address.senders) + (anonymous.length ? `, and up to ${count(anonymous.length)} anonymous` : "")],
         ["Blocked senders", waiting.length ? html`<${Few} id="blocked" items=${waiting} most=${3} />` : null],
         ["Receivers", count(address.receivers)],
-        ["Total sent", `${address.atLeast ? "at least " : ""}${count(address.total)}`],
+        ["Total sent", `at least ${count(address.total)}`],
         ["Waiting in queues", queues.length ? count(backlogOf(queues)) : null],
         ["Unsettled", count(address.unsettled)],
       ]} />
@@ -109,6 +115,7 @@ function Address({ address, tap, store, filter, go }) {
         amount("in", "Sent", (r) => r.in, "messages from the senders at this router"),
         amount("out", "Delivered", (r) => r.out, "messages to the receivers at this router"),
       ]} />
+      <p class="help">${scopeOfCounts(network)}</p>
       <${TestMessage} address=${address.name} router=${network.self} />
     <//>
     <div class="clients"><${TapCard} tap=${tap} address=${address.name} store=${store} />
