@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -25,10 +24,8 @@ func (s *routerSettings) queryExpected(ctx context.Context, r *polledRouter, for
 		s.roster = former.roster
 		return nil
 	}
-	reply, err := r.agent.Get(ctx, "GET-ROSTER", "")
-	if _, refused := errors.AsType[*client.StatusError](err); refused { // release 0.5.0 lacks the operation
-		return nil
-	}
+	const getRoster = "GET-ROSTER"
+	reply, err := askOptional(getRoster, r.unsupported, func() (any, error) { return r.agent.Get(ctx, getRoster, "") })
 	lists, _ := reply.(client.Map)
 	s.roster = slices.Concat(lists.Texts("hubs"), lists.Texts("sites"))
 	return err
