@@ -2,7 +2,7 @@
 
 import { html } from "htm/preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { clock, duration, octets } from "./format.js";
+import { byteSize, clock, duration } from "./format.js";
 import { placeOf } from "./model.js";
 import { Facts, Verdict } from "./parts.js";
 import { manageQueue, MessageActions } from "./queue-actions.js";
@@ -104,7 +104,7 @@ function BrowsedMessage({ message, children }) {
   const { position, size, ageSeconds, body, error, ...rest } = message;
   const fields = Object.entries(rest).map(([name, value]) => ({ title: TITLES.get(name) ?? name, value }));
   return html`<details class="message">
-    <summary><b>#${position}</b><span class="preview">${body?.slice(0, 200)}</span><span class="quiet">${octets(size)}, ${duration(ageSeconds)} old</span></summary>
+    <summary><b>#${position}</b><span class="preview">${body?.slice(0, 200)}</span><span class="quiet">${byteSize(size)}, ${duration(ageSeconds)} old</span></summary>
     ${error && html`<${Verdict} state="bad">${error}<//>`}
     <${Facts} of=${fields.filter((f) => !isMap(f.value)).map((f) => [f.title, textOf(f.value)])} />
     ${fields.map(({ title, value }) => isMap(value) && html`<h4>${title}</h4><${Facts} of=${Object.entries(value).map(([name, v]) => [name, textOf(v)])} />`)}

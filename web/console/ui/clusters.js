@@ -2,7 +2,7 @@
 
 import { html } from "htm/preact";
 import * as api from "./api.js";
-import { count, duration, octets } from "./format.js";
+import { byteSize, count, duration } from "./format.js";
 import { asFarAsChecked, clusterHealth, memberHealth, stateHealth } from "./health.js";
 import { brokerLabel, plural } from "./model.js";
 import { Table, Verdict } from "./parts.js";
@@ -30,7 +30,7 @@ const REPLICATION_COLUMNS = [
   stateColumn(stateHealth),
   // A bridge reports the lag of its last event, which says nothing once it has stopped.
   numberColumn("Lag", (r) => (r.lost || (r.kind === "bridge" && r.state !== "running") ? undefined : r.lag), lag),
-  { ...numberColumn("Backlog", (r) => r.backlog), show: (r) => (r.kind === "source" ? `${plural(r.backlog, "event")}, ${octets(r.backlogBytes)}` : "–") },
+  { ...numberColumn("Backlog", (r) => r.backlog), show: (r) => (r.kind === "source" ? `${plural(r.backlog, "event")}, ${byteSize(r.backlogBytes)}` : "–") },
   numberColumn("Replicas", (r) => (r.kind === "bridge" ? r.replicas : undefined)),
   textColumn("Details", (r) => r.reason),
 ];
@@ -41,9 +41,9 @@ const BROKER_COLUMNS = [
   textColumn("Router", (b) => b.router),
   stateColumn(stateHealth),
   numberColumn("Queues", (b) => (b.state === "following" ? undefined : b.queues)),
-  { ...numberColumn("Disk used", (b) => b.disk), show: (b) => (b.durable ? octets(b.disk) : "none (in memory)") },
-  numberColumn("Disk free", (b) => b.diskFree, octets),
-  { ...numberColumn("Memory", (b) => b.memory), show: (b) => (b.memoryLimit ? `${octets(b.memory)} of ${octets(b.memoryLimit)}` : "–") },
+  { ...numberColumn("Disk used", (b) => b.disk), show: (b) => (b.durable ? byteSize(b.disk) : "none (in memory)") },
+  numberColumn("Disk free", (b) => b.diskFree, byteSize),
+  { ...numberColumn("Memory", (b) => b.memory), show: (b) => (b.memoryLimit ? `${byteSize(b.memory)} of ${byteSize(b.memoryLimit)}` : "–") },
   numberColumn("Commit p99", (b) => b.commitP99, (us) => (us ? `${(us / 1000).toFixed(1)} ms` : "–")),
   textColumn("Details", (b) => (b.state === "following" ? undefined : b.error)),
 ];
@@ -78,8 +78,8 @@ function ClusterView({ cluster, network, mayChange, filter }) {
     textColumn("Router", (m) => m.router || "unknown"),
     stateColumn(memberHealth),
     numberColumn("Lag in log entries", (m) => (m.status === "SILENT" ? undefined : m.behind)),
-    numberColumn("Disk used", (m) => brokerOf(m)?.disk, octets),
-    numberColumn("Disk free", (m) => brokerOf(m)?.diskFree, octets),
+    numberColumn("Disk used", (m) => brokerOf(m)?.disk, byteSize),
+    numberColumn("Disk free", (m) => brokerOf(m)?.diskFree, byteSize),
     textColumn("Address", (m) => m.address),
     textColumn("Details", (m) => m.reason),
   ];

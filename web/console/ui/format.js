@@ -15,8 +15,8 @@ export function rate(n) {
   return (n / 1e6).toPrecision(3) + " M";
 }
 
-/** Octets in the unit that suits them. */
-export function octets(n) {
+/** A number of bytes, in the unit that suits it. */
+export function byteSize(n) {
   if (n == null) return "–";
   for (const unit of ["B", "KiB", "MiB", "GiB"]) {
     if (n < 1024) return (n < 10 && unit !== "B" ? n.toFixed(1) : Math.round(n)) + " " + unit;

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { isApplication } from "./clients.js";
 import { Few } from "./fold.js";
-import { clock, count, duration, octets, rate } from "./format.js";
+import { byteSize, clock, count, duration, rate } from "./format.js";
 import { asFarAsChecked } from "./health.js";
 import { LostPanel } from "./lost.js";
 import { plural } from "./model.js";
@@ -47,7 +47,7 @@ function RouterPanel({ router, network, history, go }) {
       ["Version", router.version],
       ["Shared file", sharedFileOf(router)],
       ["Uptime", duration(router.uptime)],
-      ["Memory", octets(router.memory)],
+      ["Memory", byteSize(router.memory)],
       ["Connections", count(router.connections)],
       ["Links", count(router.links)],
       ["Addresses", count(router.addresses)],

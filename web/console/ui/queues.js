@@ -1,7 +1,7 @@
 // The list of all queues in the network.
 
 import { html } from "htm/preact";
-import { count, octets } from "./format.js";
+import { byteSize, count } from "./format.js";
 import { asFarAsChecked, clusterHealth, queueHealth, readyOf, storageOf } from "./health.js";
 import { plural, queueKey, queueRoute, queuesAt } from "./model.js";
 import { Table, Verdict } from "./parts.js";
@@ -21,7 +21,7 @@ const COLUMNS = [
   numberColumn("Ready", readyOf),
   numberColumn("Unsettled", (q) => q.unsettled),
   numberColumn("Total", (q) => q.messages),
-  numberColumn("Size", (q) => q.octets, octets),
+  numberColumn("Size", (q) => q.octets, byteSize),
   numberColumn("Consumers", (q) => q.consumers),
   rateColumn("In/s", (q) => q.rateIn),
   rateColumn("Out/s", (q) => q.rateOut),
