@@ -91,3 +91,29 @@ func TestConsoleForms(t *testing.T) {
 		c.waitIn(".message pre", spelled+` ad\u200dmin`)
 	})
 }
+
+// The tables of Configure have up to nine columns, with long headings and values.
+func TestConfigureTablesFit(t *testing.T) {
+	t.Parallel()
+	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{"A": consoleListener + `
+queue { name: failed }
+queue { name: orders.europe.priority; maxCount: 100000; maxSize: 500000000; limitPolicy: ring; deadLetterAddress: failed }
+vhost {
+    hostname: $default
+    allowUnknownUser: yes
+    groups: {"$default": {"remoteHosts": "*", "sources": "*", "targets": "*", "allowDynamicSource": true, "managementScope": "network"}}
+}
+`}})
+	c := openConsole(t, consoleOf(n, "A"))
+	for entityType, row := range map[string]string{"queue": "orders", "listener": "web", "vhost": "", "broker": ""} {
+		c.run(entityType, "configure?type="+entityType, func(c *console) {
+			c.waitIn("tbody tr", row)
+			c.checkFits()
+		})
+		c.run(entityType+" with its form", "configure?type="+entityType, func(c *console) {
+			c.clickOn("td button", row)
+			c.waitIn("aside :is(form, dl)")
+			c.checkFits()
+		})
+	}
+}

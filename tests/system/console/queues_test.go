@@ -34,8 +34,7 @@ func (c *console) openMessage(text string) {
 	c.waitFor("the message "+text, fmt.Sprintf(`(m => m && (m.open = true))([...document.querySelectorAll(".message")].find(m => m.innerText.includes(%q)))`, text))
 }
 
-// checkFits checks that the open page needs no sideways scrolling on a phone or a laptop. The table of the Configure page may
-// scroll, because its columns depend on the entities.
+// checkFits checks that the open page needs no sideways scrolling on a phone or a laptop.
 func (c *console) checkFits() {
 	c.t.Helper()
 	for _, width := range []int64{390, 1280} {
@@ -43,7 +42,7 @@ func (c *console) checkFits() {
 			c.t.Fatal(err)
 		}
 		c.waitFor(fmt.Sprint("a page that fits ", width, " pixels"),
-			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(":is(.scroll, thead tr):not(.configure *)")].every(e => e.scrollWidth <= e.clientWidth)`, width))
+			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(".scroll, thead tr")].every(e => e.scrollWidth <= e.clientWidth)`, width))
 		c.saveScreenshot(width)
 	}
 }
