@@ -47,7 +47,7 @@ function RouterPanel({ router, network, history, go }) {
       ["Version", router.version],
       ["Shared file", sharedFileOf(router)],
       ["Uptime", duration(router.uptime)],
-      ["Memory", byteSize(router.memory)],
+      [router.dispatch ? "Virtual memory" : "Memory", byteSize(router.memory)], // Qpid Dispatch does not report its resident size
       ["Connections", count(router.connections)],
       ["Links", count(router.links)],
       ["Addresses", count(router.addresses)],
@@ -75,10 +75,11 @@ export function Network({ store, at, go }) {
 
 /** What was refused or has failed, the newest first. */
 export function Refused({ store, at, Table }) {
-  const { failures, failuresLeftOut } = store.network;
+  const { failures, failuresLeftOut, routers } = store.network;
+  const dispatch = routers.filter((r) => r.dispatch);
   return html`<section><h2>Refusals and failures</h2>
     <${Table} rows=${failures} filter=${at.filter} rowKey=${(f) => `${f.time} ${f.router} ${f.what} ${f.reason} ${f.host}`} sort=${{ name: "time", down: true }}
-      empty=${asFarAsChecked("No recent refusals or failures.", store)} columns=${[
+      empty=${asFarAsChecked(`No recent refusals or failures${dispatch.length ? " were reported" : ""}.`, store)} columns=${[
         { name: "time", title: "Last seen", value: (f) => f.time, show: (f) => clock(f.time) },
         { name: "count", title: "Count", number: true, value: (f) => f.count },
         { name: "router", title: "Router", value: (f) => f.router },
@@ -87,7 +88,8 @@ export function Refused({ store, at, Table }) {
         { name: "who", title: "Client", value: (f) => [f.user, f.container, f.host].filter(Boolean).join(", ") },
         { name: "where", title: "Location", value: (f) => [f.address, f.where].filter(Boolean).join(", ") },
       ]} />
-    ${failuresLeftOut > 0 && html`<p class="quiet">${count(failuresLeftOut)} older entries are not shown.</p>`}</section>`;
+    ${failuresLeftOut > 0 && html`<p class="quiet">${count(failuresLeftOut)} older entries are not shown.</p>`}
+    ${dispatch.length > 0 && html`<p class="quiet">${dispatch.length > 1 ? `${count(dispatch.length)} routers run` : `Router ${dispatch[0].id} runs`} Qpid Dispatch, which does not report them. See the log.</p>`}</section>`;
 }
 
 /** The latest lines of a router's log (MG 4.11). */
