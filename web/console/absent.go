@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -25,10 +24,8 @@ func (s *routerSettings) queryExpected(ctx context.Context, r *polledRouter, for
 		s.roster = former.roster
 		return nil
 	}
-	reply, err := r.agent.Get(ctx, "GET-ROSTER", "")
-	if _, refused := errors.AsType[*client.StatusError](err); refused { // release 0.5.0 lacks the operation
-		return nil
-	}
+	const getRoster = "GET-ROSTER"
+	reply, err := askOptional(getRoster, r.unsupported, func() (any, error) { return r.agent.Get(ctx, getRoster, "") })
 	lists, _ := reply.(client.Map)
 	s.roster = slices.Concat(lists.Texts("hubs"), lists.Texts("sites"))
 	return err
@@ -37,21 +34,17 @@ func (s *routerSettings) queryExpected(ctx context.Context, r *polledRouter, for
 // addAbsent lists the routers that are neither in the snapshot nor shown as lost, although the newest
 // roster names them, their broker is offline, or they have recently left.
 func (n *network) addAbsent(routers map[string]*polledRouter, now time.Time) {
-	var expected, roster []string
+	var roster []string
+	var witnesses []compare.Witness
 	newest := int64(0)
 	for _, r := range routers {
 		s := &r.settings
-		expected = append(expected, compare.Departed(s.tables["event"], now)...)
-		s.tables.forEach("knownBroker", func(b record) {
-			if b.value("online") == false {
-				expected = append(expected, b.text("router"))
-			}
-		})
+		witnesses = append(witnesses, compare.Witness{KnownBrokers: s.tables["knownBroker"], Events: s.tables["event"]})
 		if s.serial > newest && r.state.Mode != "edge" {
 			newest, roster = s.serial, s.roster
 		}
 	}
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(append(expected, roster...)))) {
+	for _, id := range compare.Expected(roster, witnesses, now) {
 		if routers[id] == nil && !slices.ContainsFunc(n.Lost, func(r lostRow) bool { return r.ID == id }) {
 			n.Absent = append(n.Absent, absentRow{id})
 		}
