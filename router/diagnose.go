@@ -400,7 +400,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	switch {
 	case !isLate && (queued == 0 || since(queuedAt) < minBlockedTime):
 		return nil, 0
-	case isRateLimited: // the messages have aged in the link's queue, whatever its credit is now
+	case isRateLimited && queued > 0: // the messages have aged in the link's queue, whatever its credit is now
 		return out.blockedByUplinkRate(), queued + unsettled
 	case isLate:
 		text := "%s has not settled %s, the oldest for %s"

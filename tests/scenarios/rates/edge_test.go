@@ -334,3 +334,22 @@ func TestSlowedEdgeRouterIsNoOutageAtAnyMoment(t *testing.T) {
 		}
 	})
 }
+
+// SEC 9.7: messages that have left the edge router no longer wait for its rate limit.
+func TestRateLimitDoesNotHideAStuckConsumer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 50*time.Millisecond, func(t *Simulation) {
+		hub, site := Interior(t, "H", VhostPolicy), Edge(t, "E")
+		site.ConnectTo(hub.Group("sites", "edge", BothLists("s", "plain")+`, "maxMessagesPerSecond": 100`))
+		Start(hub, site)
+		consumer := hub.Connect(t).Receiver("plain")
+		consumer.AcceptAll()
+		consumer.Grant(1000)
+		sender := site.Connect(t).Sender(Named, "plain")
+		for range 1250 {
+			sender.Send(Text("m"))
+		}
+		time.Sleep(10 * time.Minute) // the rate limit has long stopped mattering
+		t.ExpectReport(site, "doctor", "FAIL", "no address is blocked")
+	})
+}
