@@ -31,7 +31,7 @@ type subscription struct {
 	keepUntil    int64       // core.elapsed before which it does not expire, because a client was told to try again
 	resumedBy    *amqp.Link  // the latest direct link that attached without a source, until the subscription is idle
 	createdBy    string      // the id of the attach that created it, until another link attaches; it is not stored
-	burst        *burst      // the burst that it waits for, until it has delivered after the end; nil = none
+	burst        *burst      // the burst whose end it waits for; nil = none
 	expiry       *time.Timer // deletes the unused subscription; nil unless it is idle and can expire
 
 	createdAt       int64  // core.elapsed when the subscription was created or loaded

@@ -39,7 +39,6 @@ type topic struct {
 	owesRefusals    bool   // waiting messages may have to be refused if the topic is full; see isKnownToBeFull
 	separated       bool   // the topic is a wildcard whose replication differs from its template's
 	hasJob          bool   // a background job is publishing the oldest waiting message
-	burst           *burst // the publishes whose copies wait to be delivered together; nil = none
 	proposing       bool   // a background job has enqueued a message in only some of its subscriptions; see proposeCopies
 	retryAt         int64  // the tick before which a message that waits for memory is not tried again
 

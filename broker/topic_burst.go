@@ -1,64 +1,73 @@
 package broker
 
-// A topic with many subscriptions publishes each message in a background job. If the subscriptions
-// delivered after each job, every receipt would need a write, an acknowledgement and a dequeue of its
-// own. So while further messages wait for the job, the subscriptions deliver only after every maxBurst
-// of them. A lone message is not delayed.
+import (
+	"time"
 
-const maxBurst = 32
+	"qdrouter/broker/internal/quota"
+)
 
-// A burst is a series of publishes to one topic, whose copies are delivered together.
+// A topic with many subscriptions publishes its messages in background jobs. If the subscriptions
+// delivered after each message, every receipt would need a write, an acknowledgement and a dequeue of
+// its own. So one job publishes a burst of the waiting messages, and subscriptions that have caught up
+// deliver them together when the job ends. A lone message is not delayed.
+
+// A burst ends at the first of these limits.
+const (
+	maxBurst     = 32                     // messages
+	maxBurstTime = 250 * time.Millisecond // since its first message was matched
+	burstsIn     = 16                     // its copies take this part of the smallest memory quota
+)
+
+// A burst is the series of messages that one job publishes.
 type burst struct {
-	jobs  int     // the jobs that have ended during the burst
-	held  []*node // the subscriptions that wait for its end
-	ended bool
+	began     time.Time
+	published int
+	bytes     int64   // of all copies, as quotas count them
+	held      []*node // the subscriptions that have waited for the burst's end
 }
 
-// holdForBurst makes the subscriptions of a publish wait for the topic's next ones, if they are many
-// and further messages wait. A subscription that has waited for one burst delivers before it joins
-// another.
-func (t *topic) holdForBurst(k *core, n *node, subscriptions []*node) {
-	if !t.hasJob || len(subscriptions) <= k.workQuantum || len(n.parked.messages) == 0 {
-		return
-	}
-	if t.burst == nil {
-		t.burst = &burst{}
-	}
-	for _, s := range subscriptions {
-		if s.subscription.burst == nil {
-			s.subscription.burst, t.burst.held = t.burst, append(t.burst.held, s)
-		}
-	}
-}
-
-// continueBurst is called after each job of the topic. It ends the burst if that is long enough, or
-// if no job follows.
-func (t *topic) continueBurst(k *core) {
-	b := t.burst
-	if b == nil {
-		return
-	}
-	if b.jobs++; t.hasJob && b.jobs < maxBurst {
-		return
+// publishBurst publishes the topic's oldest waiting message, and further ones while subscriptions wait for them.
+func (t *topic) publishBurst(k *core, y yielder, n *node) {
+	b := &burst{}
+	for t.publishOldest(k, y, n, b) && len(b.held) > 0 && b.hasRoom(k, n) {
 	}
 	for _, s := range b.held {
-		if !s.q.Gone() {
+		if s.subscription.burst == b {
+			s.subscription.burst = nil
 			s.deferService(k)
 		}
 	}
-	t.burst, b.held, b.ended = nil, nil, true
 }
 
-// awaitsBurst reports whether the subscription must not deliver yet. One that is half full does not
-// wait, because the rest of the burst could make it lose messages. s may be nil.
-func (s *subscription) awaitsBurst() bool {
-	if s == nil || s.burst == nil {
+// hasRoom reports whether a further message waits at the topic n, and may join the burst.
+func (b *burst) hasRoom(k *core, n *node) bool {
+	if len(n.parked.messages) == 0 || b.published >= maxBurst || k.turns.stopped {
 		return false
 	}
-	if s.burst.ended {
-		s.burst = nil
-		return false
-	}
-	d, stats := s.n.q.Definition, s.n.q.Stats()
-	return (d.MaxCount == 0 || 2*stats.Count < d.MaxCount) && (d.MaxSize == 0 || 2*stats.Size < d.MaxSize)
+	return b.bytes < k.quotas.Smallest()/burstsIn && time.Since(b.began) < maxBurstTime
 }
+
+// add counts a message that is about to be published as that many copies. It reports whether their
+// subscriptions should wait for the next message.
+func (b *burst) add(k *core, n *node, copies int, size uint32) (holds bool) {
+	if b.published++; b.published == 1 {
+		b.began = time.Now()
+	}
+	b.bytes += int64(copies) * (int64(size) + copyOverhead)
+	return copies > k.workQuantum && b.hasRoom(k, n)
+}
+
+// hold makes a subscription that has just got a copy wait for the end of the burst, unless it has a
+// backlog from before. A subscription that nears a limit stops waiting, because it could lose messages.
+func (b *burst) hold(k *core, s *node) {
+	isNearQuota := s.onDemand != nil && k.quotas.IsShort(&s.onDemand.QueueAccount, quota.Usage{}, false)
+	switch sub := s.subscription; {
+	case isNearQuota || !s.q.HasSpareSpace():
+		sub.burst = nil
+	case sub.burst == nil && s.q.Available() == 1:
+		sub.burst, b.held = b, append(b.held, s)
+	}
+}
+
+// awaitsBurst reports whether the subscription must not deliver yet. s may be nil.
+func (s *subscription) awaitsBurst() bool { return s != nil && s.burst != nil }

@@ -52,17 +52,17 @@ func (t *topic) awaitTurn(k *core, n *node) {
 	}
 	t.hasJob = true
 	k.turns.addJob(k, n.parked.messages[0].l.ownAccount.User(), func(k *core, y yielder) {
-		t.publishOldest(k, y, n)
+		t.publishBurst(k, y, n)
 		t.hasJob = false
 		n.parked.unpark(k, n) // the next job starts before this one ends
 		n.schedule(k)
-		t.continueBurst(k)
 	})
 }
 
 // publishOldest publishes the topic's oldest waiting message however costly that is, and yields the
-// lock at intervals. It reports whether the message no longer waits.
-func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
+// lock at intervals. It reports whether the message no longer waits. b is the burst that the message
+// joins, or nil.
+func (t *topic) publishOldest(k *core, y yielder, n *node, b *burst) bool {
 	p := &n.parked
 	t.awaitProposal(y)
 	if len(p.messages) == 0 {
@@ -76,7 +76,7 @@ func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 		a.match = t.newMatch(k, n, &a.m, a.l.container)
 	}
 	x := a.match
-	done := t.publishMatch(k, y, n, x)
+	done := t.publishMatch(k, y, n, x, b)
 	if x.admitted {
 		k.turns.awaitStore(k, y)
 	}
@@ -85,7 +85,7 @@ func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 
 // publishMatch completes the match x of the topic's oldest waiting message, and enqueues its copies.
 // It reports whether the message no longer waits.
-func (t *topic) publishMatch(k *core, y yielder, n *node, x *match) bool {
+func (t *topic) publishMatch(k *core, y yielder, n *node, x *match, b *burst) bool {
 	defer t.holdReaders(k)()
 	p := &n.parked
 	if !x.run(k, y) {
@@ -99,8 +99,7 @@ func (t *topic) publishMatch(k *core, y yielder, n *node, x *match) bool {
 	done, _ := p.unparkOldest(k, n)
 	x.inJob = false
 	if x.admitted {
-		t.holdForBurst(k, n, x.matched)
-		t.proposeCopies(k, y, n, x, accept)
+		t.proposeCopies(k, y, n, x, accept, b)
 	}
 	return done
 }

@@ -84,7 +84,7 @@ func (t *txn) awaitEarlierMessages(k *core, y yielder) {
 			continue
 		}
 		earlier := len(n.parked.messages)
-		for ; earlier > 0 && n.topic.publishOldest(k, y, n); earlier-- {
+		for ; earlier > 0 && n.topic.publishOldest(k, y, n, nil); earlier-- {
 			y.yieldIfDue()
 		}
 		n.topic.awaitProposal(y)

@@ -57,11 +57,15 @@ func Size(p []byte) int {
 	return int(binary.BigEndian.Uint32(p))
 }
 
+// maxShared bounds the frames that share a block, in bytes, because the first cannot be read until the
+// last has arrived.
+const maxShared = 700
+
 // appendBlock appends a block with the frames at the start of p, and returns the other frames.
 func (e *Encoder) appendBlock(b, p []byte) (_, rest []byte) {
 	header := len(b)
 	b = append(b, 0, 0)
-	for room := maxFrames; len(p) > 0 && Size(p) <= room; {
+	for room := max(Size(p), maxShared); len(p) > 0 && Size(p) <= room; {
 		size := Size(p)
 		b, p, room = e.appendFrame(b, p[:size]), p[size:], room-size
 	}

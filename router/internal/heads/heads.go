@@ -4,9 +4,9 @@
 // the latest heads in a table of slots. A direction of the connection carries plain frames and
 // blocks in any order, and a block spells small frames as references to slots and literal bytes.
 //
-// The size of the output must tell nobody about another user's messages. So the bytes that a user
-// wrote are always literal, a performative is compared only with one of the same link, and an
-// address is either equal to an earlier one as a whole, or written in full.
+// The size of the output must tell nobody about another user's messages. So a message's own sections
+// are always literal, a performative with its delivery tag is compared only with one of the same link,
+// and an address is either equal to an earlier one as a whole, or written in full.
 package heads
 
 import "qdrouter/amqp"
@@ -18,8 +18,8 @@ const Capability amqp.Symbol = "qd.short-heads"
 const (
 	headerSize = 2
 	isBlock    = 1 << 15
-	// maxFrames bounds the frames of one block, in bytes, because the first cannot be read until the
-	// last has arrived. A larger frame stays plain: its head is a small part of it.
+	// maxFrames bounds the frames of one block, in bytes. A larger frame stays plain, because its head
+	// is a small part of it.
 	maxFrames = 4 << 10
 	maxBody   = 2 * maxFrames
 )

@@ -123,8 +123,8 @@ func TestOverheadOfAMessage(t *testing.T) {
 		of   func(i uint32) message
 		most float64 // bytes beside the body section
 	}{
-		"one address":      {func(i uint32) message { return message{id: i, to: "orders", body: body} }, 5.5},
-		"ten links":        {func(i uint32) message { return message{handle: i % 10, id: i, plain: true, body: body} }, 4},
+		"one address":      {func(i uint32) message { return message{id: i, to: "orders", body: body} }, 6},
+		"ten links":        {func(i uint32) message { return message{handle: i % 10, id: i, plain: true, body: body} }, 4.5},
 		"forty addresses":  {func(i uint32) message { return message{id: i, to: fmt.Sprint("orders", i%40), body: body} }, 6.5},
 		"ever new replies": {func(i uint32) message { return message{id: i, to: fmt.Sprint("temp.", i), body: body} }, 42},
 		"a thousand links": {func(i uint32) message { return message{handle: i % 1000, id: i, plain: true, body: body} }, 36},
@@ -155,6 +155,16 @@ func TestSizeTellsNothingAboutAnotherUsersMessage(t *testing.T) {
 		if slices.Min(sizes) != slices.Max(sizes) {
 			t.Errorf("%s: better guesses take %v bytes", name, sizes)
 		}
+	}
+}
+
+// On a slow link, a request must not wait for the bulk message that follows it.
+func TestSmallMessageCanBeReadBeforeALargerOneHasArrived(t *testing.T) {
+	request := message{body: "request"}.frame()
+	wire := new(Encoder).Shorten(slices.Concat(request, message{id: 1, body: strings.Repeat("x", 1000)}.frame()))
+	var got []byte
+	if _, err := new(Decoder).Input(wire[:len(request)+20], wholeFrames(&got)); err != nil || !bytes.Equal(got, request) {
+		t.Errorf("got %d bytes and the error %v, want the request's %d", len(got), err, len(request))
 	}
 }
 
