@@ -290,7 +290,8 @@ func (t *Task) optionSelector() client.Selector {
 }
 
 // requestEach makes one request with the attributes in the arguments, or one for each map on standard input (MG 12.5). It stops at
-// the first failure. done is the verb for the progress note, such as "created".
+// the first failure, so it cannot send a request before the previous one is answered. done is the verb for the progress
+// note, such as "created".
 func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer, done string, request func(client.Map) (any, error)) ([]byte, error) {
 	if !t.opts.Stdin {
 		attributes, err := parseAttributes(t.args, t.opts.Type)
@@ -335,14 +336,23 @@ func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reade
 				results[i], err = request(expandType(attributes))
 			}
 			if err != nil {
-				fmt.Fprintf(notes, "element %d of %d failed; %d before it %s, %d after it not tried\n",
-					i+1, len(input), i, done, len(input)-i-1)
+				fmt.Fprintf(notes, "element %d of %d%s failed; %d before it %s, %d after it not tried\n",
+					i+1, len(input), nameOfElement(attributes), i, done, len(input)-i-1)
 				return nil, err
 			}
 		}
 		return t.formatJSON(results, nil)
 	}
 	return nil, client.Failf("ValueError", "stdin is not a JSON map or list")
+}
+
+// nameOfElement returns the name or identity in an entity's attributes as " (NAME)", or "".
+func nameOfElement(attributes client.Map) string {
+	name := cmp.Or(attributes.Text("name"), attributes.Text("identity"))
+	if name == "" {
+		return ""
+	}
+	return " (" + safetext.Escape(safetext.Redact(name)) + ")"
 }
 
 // expandType replaces a short name in the "type" attribute with the full name.

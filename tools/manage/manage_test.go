@@ -249,7 +249,7 @@ func TestListOnStdin(t *testing.T) {
 		if err == nil || client.Class(err) != "BadRequestStatus" || out != "" {
 			t.Errorf("output %q, %v; want none and a BadRequestStatus", out, err)
 		}
-		if want := "element 3 of 4 failed; 2 before it created, 1 after it not tried\n"; notes != want {
+		if want := "element 3 of 4 (c) failed; 2 before it created, 1 after it not tried\n"; notes != want {
 			t.Errorf("notes %q, want %q", notes, want)
 		}
 		if len(r.requests) != 3 {
