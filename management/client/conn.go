@@ -255,6 +255,19 @@ func WithPatience(ctx context.Context, least time.Duration) context.Context {
 	return context.WithValue(ctx, patienceKey{}, least)
 }
 
+// Grace is how long an interrupted transfer of messages may take to finish those in flight.
+const Grace = time.Second
+
+// WithGrace returns a context that ends [Grace] after ctx.
+func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(Grace, cancel) })
+	return longer, func() {
+		stop()
+		cancel()
+	}
+}
+
 // runStep runs one blocking step with the connection's timeout. It returns any error as a Failure, or the context's error if the
 // caller has cancelled. doing names the step in a timeout error.
 func (c *Conn) runStep(ctx context.Context, doing string, f func(context.Context) error) error {

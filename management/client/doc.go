@@ -30,5 +30,6 @@
 //
 // Several goroutines may use one Conn at a time. Each Agent, Sender and Receiver serves
 // one goroutine at a time. The timeout of a step starts again whenever an older step on
-// the same Conn succeeds.
+// the same Conn succeeds. A Receiver whose caller falls behind pauses all input, so it
+// needs a Conn of its own.
 package client

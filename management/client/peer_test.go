@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -244,6 +245,9 @@ func (s *peerSession) attach(channel uint16, a *amqp.Attach) error {
 		answer.InitialDeliveryCount = amqp.Some[uint32](0)
 		answer.Source = &amqp.Source{Address: amqp.Some("temp.reply"), Dynamic: true}
 		answer.Target = a.Target
+		if a.Source.Address.V == "flood" {
+			s.pending = slices.Repeat([][]byte{make([]byte, floodSize)}, floodCount)
+		}
 		return s.write(channel, answer)
 	}
 	answer.Source, answer.Target = a.Source, a.Target

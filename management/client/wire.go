@@ -23,16 +23,18 @@ import (
 type wire struct {
 	rw      io.ReadWriteCloser
 	wake    chan struct{} // holds one token when there may be output to write
+	resume  chan struct{} // holds one token when the read loop may have to end its pause
 	running sync.WaitGroup
 
 	mu          sync.Mutex // guards the rest
 	conn        *amqp.Conn
 	session     *amqp.Session
-	begun       bool                     // the router has answered our begin
-	idleTimeout time.Duration            // the router's idle timeout; 0 means none
-	waiters     []*waiter                // the blocked callers, oldest first
-	outcomes    map[amqp.Serial]amqp.Raw // by delivery-id, of the messages whose senders wait; nil until the outcome is known
-	err         error                    // why the connection ended
+	begun       bool                           // the router has answered our begin
+	idleTimeout time.Duration                  // the router's idle timeout; 0 means none
+	waiters     []*waiter                      // the blocked callers, oldest first
+	outcomes    map[amqp.Serial]func(amqp.Raw) // by delivery-id, the functions that await an outcome
+	prefetching *localLink                     // the link of the open Receiver, whose backlog pauses the read loop
+	err         error                          // why the connection ended
 	renewal     renewal
 }
 
@@ -45,10 +47,22 @@ type localLink struct {
 	sizeHint int    // capacity for the next payload, from the previous one: pages are of similar size
 
 	// Guarded by wire.mu.
-	attached bool
-	address  string // the router's source address, for a receiver
-	arrived  []delivery
-	err      error // why the link ended
+	attached        bool
+	address         string // the router's source address, for a receiver
+	isStored        bool   // the router's source has a distribution mode, which a plain address only echoes (RT E14)
+	arrived         []delivery
+	backlog         int   // the bytes in arrived
+	peerHasNoCredit bool  // according to the router's last flow
+	err             error // why the link ended
+}
+
+// take removes and returns the oldest arrived message. The caller holds wire.mu.
+func (e *localLink) take() delivery {
+	d := e.arrived[0]
+	e.arrived[0] = delivery{}
+	e.arrived = e.arrived[1:]
+	e.backlog -= len(d.message)
+	return d
 }
 
 // A delivery is a received message that the caller has not yet taken.
@@ -74,6 +88,10 @@ func (e *remoteCloseError) Error() string {
 const (
 	maxFrameSize = 64 << 10
 	readSize     = 2 * maxFrameSize // bytes per read; any frame fits
+
+	// maxBacklog is the number of bytes that may wait for a Receiver's caller before the socket is
+	// no longer read. Credit cannot bound them, because it counts messages of unknown size.
+	maxBacklog = 4 << 20
 )
 
 // defaultProduct names this client in its open. A router sends the outcomes released and modified
@@ -83,7 +101,7 @@ const defaultProduct = "qdrouter client"
 // newWire opens a connection over rw, on which protocol headers have been exchanged, begins a session, and starts the read and
 // write goroutines. awaitOpen waits for the router's replies. tokens may be nil.
 func newWire(rw io.ReadWriteCloser, containerID, hostname, product string, tokens *bearer.Source) *wire {
-	w := &wire{rw: rw, outcomes: map[amqp.Serial]amqp.Raw{}, wake: make(chan struct{}, 1), renewal: renewal{source: tokens}}
+	w := &wire{rw: rw, outcomes: map[amqp.Serial]func(amqp.Raw){}, wake: make(chan struct{}, 1), resume: make(chan struct{}, 1), renewal: renewal{source: tokens}}
 	properties := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: cmp.Or(product, defaultProduct)}})
 	w.conn = amqp.NewConn(amqp.ConnConfig{
 		Properties:    properties,
@@ -91,7 +109,7 @@ func newWire(rw io.ReadWriteCloser, containerID, hostname, product string, token
 		Hostname:      hostname,
 		MaxFrameSize:  maxFrameSize,
 		ChannelMax:    math.MaxUint16,
-		SessionFrames: math.MaxInt32, // input is bounded by credit: one reply per link
+		SessionFrames: math.MaxInt32, // input is bounded by credit and maxBacklog
 	}, frameHandler{w})
 	w.conn.Open()
 	w.session, _ = w.conn.Begin() // cannot fail: the first channel is free
@@ -111,9 +129,10 @@ const closeTimeout = time.Second
 
 // close sends a close frame, waits up to closeTimeout for the router's, closes the socket, and waits for the goroutines.
 func (w *wire) close() {
-	w.mu.Lock()
-	w.conn.Close(nil)
-	w.mu.Unlock()
+	w.update(func() {
+		w.prefetching = nil
+		w.conn.Close(nil)
+	})
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	w.await(ctx, nil, func() bool { return !w.conn.OpenReceived() })
@@ -156,6 +175,16 @@ func (w *wire) tryRelease(x *waiter) bool {
 // releaseWaiters ends the waits that are over. The caller holds w.mu.
 func (w *wire) releaseWaiters() { w.waiters = slices.DeleteFunc(w.waiters, w.tryRelease) }
 
+// update calls change with the lock held, and then lets the waiters and both loops react.
+func (w *wire) update(change func()) {
+	w.mu.Lock()
+	change()
+	w.releaseWaiters()
+	w.mu.Unlock()
+	signal(w.wake)
+	signal(w.resume)
+}
+
 // await blocks until ready returns true. It fails if the connection or the link e, which may be nil, has ended, or if ctx ends.
 // ready is called with the lock held, on any goroutine, and may queue output.
 func (w *wire) await(ctx context.Context, e *localLink, ready func() bool) error {
@@ -192,6 +221,7 @@ func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source a
 	w.mu.Lock()
 	e.link = w.session.NewLink(name, role)
 	e.link.Owner = e
+	e.link.Revocable = role == amqp.RoleReceiver
 	e.link.Attach(&amqp.Attach{Source: &source, Target: &target})
 	if role == amqp.RoleReceiver {
 		e.link.Grant(1)
@@ -205,44 +235,57 @@ func (w *wire) awaitCredit(ctx context.Context, e *localLink) error {
 	return w.await(ctx, e, func() bool { return e.link.Credit() > 0 })
 }
 
-// send sends a message as credit and the session's window allow, and waits for its outcome. If ctx or the link ends while the
-// message is partly sent, it aborts the delivery. Only one send may run on a link at a time.
-func (w *wire) send(ctx context.Context, e *localLink, message []byte) (outcome amqp.Raw, err error) {
-	var d amqp.OutDelivery // only one delivery is in flight on the link, so any tag will do
-	var id amqp.Serial
-	started, sent := false, 0
-	defer func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if started {
-			delete(w.outcomes, id)
-		}
-	}()
-	err = w.await(ctx, e, func() bool {
-		if e.err != nil || w.session.OutWindow() == 0 || (!started && e.link.Credit() == 0) {
-			return false
-		}
-		first := !started
-		if first {
-			started = true
-			id = e.link.Start(&d)
-			w.outcomes[id] = nil
-		}
-		n, _ := e.link.SendFrames(&d, first, true, message[sent:], math.MaxInt32)
-		sent += n
-		return sent == len(message)
-	})
+// An outgoing is a message that is being sent.
+type outgoing struct {
+	rest     []byte // the part that is not yet sent
+	delivery amqp.OutDelivery
+	settle   func(outcome amqp.Raw) // called at most once, with wire.mu held
+	started  bool
+	id       amqp.Serial // valid once started
+}
+
+// transmit sends as much of o as credit and the session's window allow, and reports whether that
+// has completed it. A link transmits one message at a time. The caller holds w.mu.
+func (w *wire) transmit(e *localLink, o *outgoing) (complete bool) {
+	if e.err != nil || w.err != nil || w.session.OutWindow() == 0 || (!o.started && e.link.Credit() == 0) {
+		return false
+	}
+	first := !o.started
+	if first {
+		o.started, o.id = true, e.link.Start(&o.delivery)
+		w.outcomes[o.id] = o.settle
+	}
+	n, _ := e.link.SendFrames(&o.delivery, first, true, o.rest, math.MaxInt32)
+	o.rest = o.rest[n:]
+	return len(o.rest) == 0
+}
+
+// abandon ends the wait for the outcome of o, and aborts o if it is partly sent. The caller holds
+// w.mu.
+func (w *wire) abandon(e *localLink, o *outgoing) {
+	if !o.started {
+		return
+	}
+	delete(w.outcomes, o.id)
+	if len(o.rest) > 0 && e.err == nil {
+		e.link.Abort(&o.delivery)
+	}
+}
+
+// send sends a message and waits for its outcome. Only one send may run on a link at a time, so
+// any delivery tag will do.
+func (w *wire) send(ctx context.Context, e *localLink, message []byte) (amqp.Raw, error) {
+	var outcome amqp.Raw
+	o := &outgoing{rest: message, settle: func(got amqp.Raw) { outcome = got }}
+	err := w.await(ctx, e, func() bool { return w.transmit(e, o) })
+	if err == nil {
+		err = w.await(ctx, e, func() bool { return outcome != nil })
+	}
 	if err != nil {
-		w.mu.Lock()
-		if started {
-			e.link.Abort(&d)
-		}
-		w.mu.Unlock()
-		signal(w.wake)
+		w.update(func() { w.abandon(e, o) })
 		return nil, err
 	}
-	err = w.await(ctx, e, func() bool { outcome = w.outcomes[id]; return outcome != nil })
-	return outcome, err
+	return outcome, nil
 }
 
 // receive waits for a message, accepts it and grants credit for the next. The disposition and the flow reach the router before any
@@ -257,8 +300,7 @@ func (w *wire) receiveAndGrant(ctx context.Context, e *localLink, credit uint32)
 		if len(e.arrived) == 0 {
 			return false
 		}
-		d := e.arrived[0]
-		e.arrived = e.arrived[1:]
+		d := e.take()
 		if !d.settled {
 			w.session.Dispose(amqp.RoleReceiver, d.id, d.id, true, amqp.StateAccepted)
 		}
@@ -318,7 +360,17 @@ func (w *wire) readLoop() {
 		w.releaseWaiters()
 		w.mu.Unlock()
 		signal(w.wake)
+		for w.isBacklogged() {
+			<-w.resume
+		}
 	}
+}
+
+// isBacklogged reports whether the read loop must pause until a Receiver's caller has caught up.
+func (w *wire) isBacklogged() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.prefetching != nil && w.prefetching.backlog > maxBacklog
 }
 
 // writeLoop writes the protocol engine's output. It sends an empty frame after half of the router's idle timeout without output

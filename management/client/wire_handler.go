@@ -47,6 +47,7 @@ func (g frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		e.attached = a.Target != nil
 	case a.Source != nil:
 		e.attached, e.address = true, a.Source.Address.V
+		e.isStored = a.Source.DistributionMode != ""
 	}
 	return nil
 }
@@ -54,9 +55,14 @@ func (g frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 // autoLinkPrefix starts the names that routers give to the links of autolinks (RT A3).
 const autoLinkPrefix = "qdlink."
 
-// LinkFlow and SessionFlow do nothing: await checks credit and windows after every read.
-func (g frameHandler) LinkFlow(*amqp.Link, *amqp.Flow, uint32) {}
+// LinkFlow records whether the router has credit left.
+func (g frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, _ uint32) {
+	if e, ours := l.Owner.(*localLink); ours {
+		e.peerHasNoCredit = f.LinkCredit.V == 0
+	}
+}
 
+// SessionFlow does nothing: await checks the window after every read.
 func (g frameHandler) SessionFlow(*amqp.Session) {}
 
 // Transfer reassembles messages from transfer frames, and queues complete ones on their link. It drops an aborted delivery and
@@ -83,6 +89,7 @@ func (g frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *
 	}
 	e.sizeHint = len(d.message) + len(d.message)/16
 	e.arrived = append(e.arrived, d)
+	e.backlog += len(d.message)
 	return nil
 }
 
@@ -102,13 +109,26 @@ func (g frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 		}
 	}
 	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
-	for id := range g.outcomes {
-		if id.Before(first) || last.Before(id) {
-			continue
+	settle := func(id amqp.Serial) {
+		record := g.outcomes[id]
+		if record == nil {
+			return
 		}
-		g.outcomes[id] = outcome
+		delete(g.outcomes, id)
+		record(outcome)
 		if !d.Settled {
 			s.Dispose(amqp.RoleSender, id, id, true, outcome)
+		}
+	}
+	if int64(last-first) < int64(len(g.outcomes)) { // walk the shorter of the range and the map
+		for id := first; id != last+1; id++ {
+			settle(id)
+		}
+		return
+	}
+	for id := range g.outcomes {
+		if !id.Before(first) && !last.Before(id) {
+			settle(id)
 		}
 	}
 }

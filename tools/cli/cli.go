@@ -117,7 +117,7 @@ func (c *Command) Main(args []string, s Streams) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	out := bufio.NewWriterSize(s.Out, outputBufferSize)
-	s.Out = escapingWriter{out}
+	s.Out = escapingWriter{out, s.Out}
 	if c.RawOutput {
 		s.Out = out
 	}

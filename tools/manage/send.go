@@ -74,15 +74,47 @@ func ParseSend(args []string, o MessageOptions) (MessageTask, error) {
 		if err != nil {
 			return err
 		}
-		sent, err := sendAll(ctx, sender, template, bodiesOf(ctx, bodies, s.In), o.Count)
-		if err == nil || sent > 0 {
-			fmt.Fprintf(s.Out, "sent %s to %s\n", problem.Messages(int64(sent)), address)
+		tally, err := sender.SendAll(ctx, func(ctx context.Context) iter.Seq2[[]byte, error] {
+			return encodeAll(template, bodiesOf(ctx, bodies, s.In), o.Count)
+		})
+		if err == nil || tally.Accepted() > 0 {
+			fmt.Fprintf(s.Out, "sent %s to %s\n", problem.Messages(int64(tally.Accepted())), address)
+		}
+		switch {
+		case err == nil:
+		case o.Stdin:
+			err = explainStop(err, tally, numbering{"line", o.Count})
+		case len(bodies) > 1 || o.Count > 1:
+			err = explainStop(err, tally, numbering{"body", o.Count})
+		case len(tally.Unknown) > 0 && errors.Is(err, context.Canceled):
+			err = errInterrupted
 		}
 		if failure, ok := errors.AsType[*client.Failure](err); ok && (failure.Kind == "Timeout" || failure.Kind == "SendException") {
 			return fmt.Errorf("%w\nFor the cause, run: %s", err, report.WhyCommand(o.Bus, address, o.Login...))
 		}
 		return err
 	}, nil
+}
+
+// errInterrupted replaces the silent error of Ctrl-C when an outcome is unknown.
+var errInterrupted = client.Failf("KeyboardInterrupt", "interrupted before an outcome arrived, so the message may or may not have been delivered")
+
+// explainStop adds to the error of a send the first message that was not accepted, and what has
+// become of the others.
+func explainStop(err error, t client.Tally, n numbering) error {
+	first := t.Sent + 1
+	switch {
+	case len(t.Refused) > 0:
+		first = t.Refused[0]
+	case len(t.Unknown) > 0:
+		first = t.Unknown[0]
+		if errors.Is(err, context.Canceled) {
+			err = errInterrupted
+		}
+	case !errors.As(err, new(*client.Failure)):
+		return err // an error of the input follows the lines that the count covers
+	}
+	return fmt.Errorf("%s: %w%s", n.name(first), err, n.describe(t))
 }
 
 // messageTemplate returns a message with everything but the body.
@@ -127,7 +159,7 @@ func bodiesOf(ctx context.Context, given []string, in io.Reader) iter.Seq2[strin
 	}
 }
 
-// An interruptibleReader lets Ctrl-C end a wait for standard input. The abandoned read ends with the process.
+// An interruptibleReader lets Ctrl-C or a refusal end a wait for standard input. The abandoned read ends with the process.
 type interruptibleReader struct {
 	ctx context.Context
 	in  io.Reader
@@ -149,23 +181,24 @@ func (r interruptibleReader) Read(p []byte) (int, error) {
 	}
 }
 
-// sendAll sends each body count times, and stops at the first message that is not accepted.
-func sendAll(ctx context.Context, sender *client.Sender, m amqp.Message, bodies iter.Seq2[string, error], count int) (sent int, err error) {
-	for body, err := range bodies {
-		if err != nil {
-			return sent, err
-		}
-		m.BodyKind, m.Body = amqp.BodyValue, body
-		if !utf8.ValidString(body) { // an AMQP string must be Unicode
-			m.BodyKind, m.Body = amqp.BodyData, []byte(body)
-		}
-		encoded := m.Append(nil)
-		for range count {
-			if err := sender.Send(ctx, encoded); err != nil {
-				return sent, err
+// encodeAll yields count messages for each body.
+func encodeAll(m amqp.Message, bodies iter.Seq2[string, error], count int) iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) {
+		for body, err := range bodies {
+			if err != nil {
+				yield(nil, err)
+				return
 			}
-			sent++
+			m.BodyKind, m.Body = amqp.BodyValue, body
+			if !utf8.ValidString(body) { // an AMQP string must be Unicode
+				m.BodyKind, m.Body = amqp.BodyData, []byte(body)
+			}
+			encoded := m.Append(nil)
+			for range count {
+				if !yield(encoded, nil) {
+					return
+				}
+			}
 		}
 	}
-	return sent, nil
 }

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 
 	"qdrouter/internal/base/safetext"
 	"qdrouter/management/client"
@@ -23,6 +26,14 @@ func runMessageOperation(ctx context.Context, args []string, o manage.MessageOpt
 	if err != nil {
 		return err
 	}
+	// These signals must not kill the process: without an orderly close, each prefetched message
+	// would use up a delivery attempt. With SIGPIPE caught, a write to a closed pipe fails instead.
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+
 	conn, _, err := connection.Dial(ctx)
 	if err == nil {
 		defer conn.Close()
