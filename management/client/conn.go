@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -43,6 +44,8 @@ type Options struct {
 	// A bearer token replaces every other SASL credential.
 	Token     string
 	TokenFile string // regular file that overrides Token; when it changes, the token is renewed on the open connection
+
+	loadedTLS *tls.Config // the result of tlsConfig, once Dial has read the files
 }
 
 // defaultTimeout is the limit for each step if Options.Timeout is 0.
@@ -74,6 +77,7 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.opts.loadedTLS = tlsConfig
 	err = c.runStep(ctx, "Opening connection", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, opts.Timeout) // the socket needs a deadline
 		defer cancel()

@@ -28,6 +28,9 @@ func (o Options) tlsConfig() (*tls.Config, error) {
 	if o.URL.Scheme != SchemeAMQPS {
 		return nil, nil
 	}
+	if o.loadedTLS != nil {
+		return o.loadedTLS, nil
+	}
 	var roots *x509.CertPool // nil: the system's
 	if o.TrustFile != "" {
 		text, err := safefile.ReadArgument(o.TrustFile, safefile.Small)

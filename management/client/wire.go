@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -84,9 +83,8 @@ const defaultProduct = "qdrouter client"
 // write goroutines. awaitOpen waits for the router's replies. tokens may be nil.
 func newWire(rw io.ReadWriteCloser, containerID, hostname, product string, tokens *bearer.Source) *wire {
 	w := &wire{rw: rw, outcomes: map[amqp.Serial]amqp.Raw{}, wake: make(chan struct{}, 1), renewal: renewal{source: tokens}}
-	properties := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: cmp.Or(product, defaultProduct)}})
 	w.conn = amqp.NewConn(amqp.ConnConfig{
-		Properties:    properties,
+		Properties:    openProperties(product),
 		ContainerID:   containerID,
 		Hostname:      hostname,
 		MaxFrameSize:  maxFrameSize,

@@ -2,54 +2,51 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"log"
-	"math"
 	"math/rand/v2"
 	"os"
 	"time"
+
+	"qdrouter/tools/load"
 )
 
-// openPath attaches a receiver that calls got, and returns a sender to it. The program fails if either is closed.
-func openPath(from, to, address string, t *tally, got func(int)) *sender {
-	c := attach(to, "recv-"+address, true, address)
+var start = time.Now()
+
+// openPath starts an endless run with one sender and one receiver. The program fails if it ends.
+func openPath(c load.Config) *load.Run {
+	c.Senders, c.Receivers, c.Count = 1, 1, 0
+	ctx, cancel := context.WithDeadline(context.Background(), start.Add(*deadline))
+	run, err := load.Start(ctx, c)
+	check(err)
 	go func() {
-		receive(c, 0, t, got)
-		log.Fatal("the receiver was closed")
+		defer cancel()
+		log.Fatal(run.Wait(ctx))
 	}()
-	s := newSender(attach(from, "send-"+address, false, address))
-	go func() {
-		s.read(t, func() {}, func() {})
-		log.Fatal("the sender was closed")
-	}()
-	return s
+	return run
 }
 
 // sendSteadily implements -steady.
-func sendSteadily(from, to, address string) {
-	time.AfterFunc(*deadline, func() { log.Fatal("the deadline has passed") })
-	var t tally
-	var interval time.Duration
-	if *rate > 0 {
-		interval = time.Duration(float64(time.Second) / *rate)
-	}
-	go openPath(from, to, address, &t, func(int) {}).run(math.MaxInt, interval, &t)
+func sendSteadily(c load.Config) {
+	run := openPath(c)
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		fmt.Printf("{\"received\": %d}\n", t.received.Load())
+		counts, _ := run.Progress()
+		fmt.Printf("{\"received\": %d}\n", counts.Received+counts.Foreign) // a reading has no stamp
 	}
 }
 
 // timeRequests implements -request.
-func timeRequests(from, to, address string) {
-	time.AfterFunc(*deadline, func() { log.Fatal("the deadline has passed") })
-	var t tally
-	replies := make(chan int)
-	server := openPath(to, from, address+".reply", &t, func(n int) { replies <- n })
-	client := openPath(from, to, address, &t, func(n int) { server.run(n, 0, &t) })
+func timeRequests(requests, replies load.Config) {
+	answered := make(chan int)
+	replies.Lab.OnDemand, replies.Lab.Received = true, func(n int) { answered <- n }
+	server := openPath(replies)
+	requests.Lab.OnDemand, requests.Lab.Received = true, func(n int) { server.Permit(int64(n)) }
+	client := openPath(requests)
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		began := time.Now()
-		client.run(1, 0, &t)
-		<-replies
+		client.Permit(1)
+		<-answered
 		fmt.Printf("{\"seconds\": %f}\n", time.Since(began).Seconds())
 	}
 }

@@ -3,9 +3,11 @@ package main
 import (
 	"bufio"
 	"crypto/tls"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/netip"
 	"os"
@@ -14,6 +16,8 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"qdrouter/amqp"
 )
 
 // holdIdle opens connections one at a time, each with its links, and keeps them open. It encodes its frames before the clock starts
@@ -22,31 +26,40 @@ import (
 func holdIdle(at, address string) {
 	type script struct{ open, attach []byte }
 	scripts := make([]script, *idle)
+	const window = 1 << 20
 	for i := range scripts {
-		scripts[i].open = append(openFrame(fmt.Sprintf("idle-%d", i)), beginFrame(false)...)
-		for j := range *links {
-			source, flow := fmt.Sprintf("%s.%d.%d", address, i, j), []byte(nil)
+		s := &scripts[i]
+		s.open = amqp.AppendFrame(s.open, 0, 0, &amqp.Open{ContainerID: fmt.Sprintf("idle-%d", i), Hostname: amqp.Some("localhost"),
+			MaxFrameSize: amqp.Some[uint32](1 << 16), ChannelMax: amqp.Some[uint16](8)})
+		s.open = amqp.AppendFrame(s.open, 0, 0, &amqp.Begin{IncomingWindow: window, OutgoingWindow: window, HandleMax: amqp.Some[uint32](1 << 16)})
+		for j := range uint32(*links) {
+			source := fmt.Sprintf("%s.%d.%d", address, i, j)
 			if *compete {
-				source, flow = address, flowFrame(0, 0, uint32(j), 0, uint32(*credit))
+				source = address
 			}
-			scripts[i].attach = append(append(scripts[i].attach, attachFrame(fmt.Sprintf("l%d", j), uint32(j), true, false, source)...), flow...)
+			s.attach = amqp.AppendFrame(s.attach, 0, 0, &amqp.Attach{Name: fmt.Sprintf("l%d", j), Handle: j, Role: amqp.RoleReceiver,
+				SndSettleMode: amqp.Some(amqp.SndSettleModeUnsettled), Source: &amqp.Source{Address: amqp.Some(source)}, Target: &amqp.Target{}})
+			if *compete {
+				s.attach = amqp.AppendFrame(s.attach, 0, 0, &amqp.Flow{NextIncomingID: amqp.Some[uint32](0), IncomingWindow: window, OutgoingWindow: window,
+					Handle: amqp.Some(j), DeliveryCount: amqp.Some[uint32](0), LinkCredit: amqp.Some(uint32(*credit))})
+			}
 		}
 	}
-	conns := make([]*conn, *idle)
+	conns := make([]net.Conn, *idle)
 	r := bufio.NewReaderSize(nil, 1<<16) // shared: each connection's replies are read before the next one starts
 	runtime.GC()
 	debug.SetGCPercent(-1)
 	t0 := time.Now()
 	for i := range conns {
 		c := dialIdle(at, r)
-		check(c.header())
-		check(c.write(scripts[i].open))
-		_, err := c.expect(codeBegin)
+		write(c, amqp.HeaderAMQP[:])
+		_, err := r.Discard(len(amqp.HeaderAMQP))
 		check(err)
-		check(c.write(scripts[i].attach))
+		write(c, scripts[i].open)
+		expect(r, amqp.CodeBegin)
+		write(c, scripts[i].attach)
 		for range *links {
-			_, err := c.expect(codeAttach)
-			check(err)
+			expect(r, amqp.CodeAttach)
 		}
 		conns[i] = c
 	}
@@ -55,18 +68,41 @@ func holdIdle(at, address string) {
 		"seconds": el.Seconds(), "links_per_s": float64(*idle**links) / el.Seconds()})
 	for end := time.Now().Add(*hold); time.Now().Before(end); time.Sleep(min(time.Until(end), 2*time.Second)) {
 		for _, c := range conns {
-			check(c.write([]byte{0, 0, 0, 8, 2, 0, 0, 0}))
+			write(c, []byte{0, 0, 0, 8, 2, 0, 0, 0})
+		}
+	}
+}
+
+func write(c net.Conn, b []byte) {
+	_, err := c.Write(b)
+	check(err)
+}
+
+// expect reads frames until one has the wanted performative. The program fails at a detach, end or close.
+func expect(r *bufio.Reader, want uint64) {
+	for {
+		size, err := r.Peek(4)
+		check(err)
+		frame, err := r.Peek(int(binary.BigEndian.Uint32(size)))
+		check(err)
+		code, _ := amqp.StateCode(frame[4*int(frame[4]):]) // returns the descriptor of any described value
+		if code == amqp.CodeDetach || code == amqp.CodeEnd || code == amqp.CodeClose {
+			log.Fatalf("the peer sent %q instead of the performative %#x", frame, want)
+		}
+		r.Discard(len(frame))
+		if code == want {
+			return
 		}
 	}
 }
 
 // dialIdle connects, reusing the read buffer r.
-func dialIdle(at string, r *bufio.Reader) *conn {
+func dialIdle(at string, r *bufio.Reader) net.Conn {
 	if *useTLS {
 		nc, err := net.Dial("tcp", at)
 		check(err)
-		c := &conn{Conn: tls.Client(nc, &tls.Config{InsecureSkipVerify: true}), r: r}
-		r.Reset(c.Conn)
+		c := tls.Client(nc, &tls.Config{InsecureSkipVerify: true})
+		r.Reset(c)
 		return c
 	}
 	to := netip.MustParseAddrPort(at)
@@ -74,8 +110,8 @@ func dialIdle(at string, r *bufio.Reader) *conn {
 	check(err)
 	check(syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1))
 	check(syscall.Connect(fd, &syscall.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}))
-	c := &conn{Conn: blocking{fd: fd}, r: r}
-	r.Reset(c.Conn)
+	c := blocking{fd: fd}
+	r.Reset(c)
 	return c
 }
 

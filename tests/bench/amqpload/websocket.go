@@ -62,7 +62,7 @@ func (w *websocket) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write is not safe for concurrent use; conn.write serializes its callers.
+// Write is not safe for concurrent use; a connection has one writer at a time.
 func (w *websocket) Write(p []byte) (int, error) {
 	b := append(w.out[:0], 0x82)
 	switch {

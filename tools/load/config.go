@@ -1,0 +1,99 @@
+// Package load sends messages through AMQP 1.0 routers or brokers, receives them, and accounts for
+// each one. It is the load generator of qdmanage bench and of the project's own benchmarks.
+//
+// [Start] connects and starts a [Run], [Run.Wait] waits for its end, and [Run.Close] disconnects
+// and returns the [Result]. Each sender and each receiver has its own connection.
+//
+// Every body starts with a stamp, which has the run's id, the sender, a sequence number and a time.
+// From the stamps, receivers fill a ledger of arrivals and a histogram of latencies. Neither grows
+// with the length of a run.
+package load
+
+import (
+	"context"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/management/client"
+)
+
+// A Dialer opens one connection to a router.
+type Dialer func(context.Context) (*client.Stream, error)
+
+// A Config describes a run. The caller checks its numbers.
+type Config struct {
+	DialSender, DialReceiver Dialer
+	Address                  string
+	Senders, Receivers       int
+
+	Size       int // bytes in a body, at least MinSize
+	Durable    bool
+	Presettled bool
+
+	Count    int64         // messages of all senders; 0 = no limit
+	Duration time.Duration // how long to send; 0 = no limit
+	Rate     float64       // messages per second of all senders; 0 = as fast as credit allows
+	InFlight int           // most messages of a sender without an outcome, or with Request a reply; 0 = maxInFlight
+	Credit   int           // of a receiver
+
+	Request bool // receivers answer each message, and only the reply counts as its arrival
+	Fanout  bool // every receiver gets every message
+
+	// TakeForeign lets receivers accept messages that the run has not sent. Otherwise they release
+	// such a message, and the run fails.
+	TakeForeign bool
+
+	Patience time.Duration // limit for each step of Start, and for a time in which nothing moves
+	Linger   time.Duration // replaces Patience once all messages are sent; 0 = Patience
+
+	// NoteStore, unless it is nil, is called for each link that a router attaches to a queue or topic.
+	// Calls may be concurrent.
+	NoteStore func()
+
+	Lab Lab
+}
+
+// Lab has the settings that only the project's own benchmarks need. Any function may be nil.
+type Lab struct {
+	Source func(receiver int) amqp.Source // replaces Config.Address
+	Target func(sender int) amqp.Target
+
+	Sections func(sender int) amqp.Message    // returns a sender's message without a body
+	Vary     func(encoded []byte, seq uint64) // changes each stamped message before it is sent
+	Received func(messages int)               // is called by a receiver after each batch
+
+	// OnDemand makes the senders wait for [Run.Permit].
+	OnDemand bool
+	// Bursts makes all senders of a run with a Rate send together, at most about once in a
+	// millisecond. Latency then counts from the actual send.
+	Bursts bool
+	// Direct says that a receiver's peer is a sender instead of a router.
+	Direct bool
+}
+
+// maxInFlight bounds a sender's memory if a peer grants credit but settles nothing.
+const maxInFlight = 1 << 20
+
+func (c *Config) source(receiver int) amqp.Source {
+	if c.Lab.Source != nil {
+		return c.Lab.Source(receiver)
+	}
+	return amqp.Source{Address: amqp.Some(c.Address)}
+}
+
+func (c *Config) target(sender int) amqp.Target {
+	if c.Lab.Target != nil {
+		return c.Lab.Target(sender)
+	}
+	return amqp.Target{Address: amqp.Some(c.Address)}
+}
+
+func (c *Config) sections(sender int) (m amqp.Message) {
+	if c.Lab.Sections != nil {
+		return c.Lab.Sections(sender)
+	}
+	if c.Durable {
+		m.Header = &amqp.Header{Durable: true}
+	}
+	return m
+}
