@@ -35,7 +35,8 @@ type Connection struct {
 	tokenFile        string
 
 	keyPasswordPrompt, userPasswordPrompt bool
-	requireTLS                            bool // whatever the scheme of bus
+	requireTLS                            bool   // whatever the scheme of bus
+	otherBus                              string // replaces -b; see At
 	flags                                 *pflag.FlagSet
 }
 
@@ -83,6 +84,14 @@ func (c *Connection) Values() map[string][]string {
 func (c *Connection) TargetFlags(f *pflag.FlagSet) {
 	f.StringVarP(&c.Router, "router", "r", "", "query the router `ROUTER-ID`")
 	f.StringVarP(&c.EdgeRouter, "edge-router", "d", "", "query the edge router `EDGE-ROUTER-ID`")
+}
+
+// At returns the options as they would be with another URL after -b. The environment and the
+// profile therefore apply only if they would to that router.
+func (c *Connection) At(bus string) *Connection {
+	other := *c
+	other.otherBus = bus
+	return &other
 }
 
 // Dial connects to the router, and returns the connection and the address of the agent to query.

@@ -37,6 +37,9 @@ func (c *Connection) resolve() (resolved *Connection, skipped string, err error)
 			merged[f.Name] = f.Value.String()
 		}
 	})
+	if c.otherBus != "" {
+		merged["bus"] = c.otherBus
+	}
 	path, named := merged["profile"]
 	env, err := readEnvironment()
 	if err != nil {

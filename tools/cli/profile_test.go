@@ -76,6 +76,26 @@ func TestSourcesOfConnectionOptions(t *testing.T) {
 	}
 }
 
+func TestCredentialsFollowToASecondRouterOnlyIfNamed(t *testing.T) {
+	for line, want := range map[string]string{
+		"":                           "amqp://b:1 :",
+		"-b u:p@a:1":                 "amqp://b:1 :",
+		"--profile=qdrouter/profile": "amqps://b:1 admin:of-profile",
+	} {
+		t.Run(line, func(t *testing.T) {
+			useProfile(t, "bus: amqps://a:1\nsasl-username: admin\nsasl-password-file: password\n")
+			c, _, err := connectionOf(t, line).At("b:1").resolve()
+			if err != nil {
+				t.Fatal(err)
+			}
+			o, err := c.clientOptions()
+			if got := fmt.Sprintf("%s %s:%s", o.URL, o.User, o.Password); err != nil || got != want {
+				t.Errorf("got %q, %v; want %q", got, err, want)
+			}
+		})
+	}
+}
+
 func TestBadProfileOrVariable(t *testing.T) {
 	for _, tt := range []struct{ profile, line, want string }{
 		{"bus: a\nsecret", "", `qdrouter/profile:2: expected "OPTION: VALUE"`},

@@ -102,6 +102,15 @@ var table = []*Operation{
 		"Print the body of a message and accept the message, which removes it from a queue.", "orders --count 3").meaning(map[string]string{
 		"count": "receive `N` messages; 0 receives until interrupted (default 1)",
 	}),
+	declare("bench [ADDRESS]", ownWords, []string{"count", "duration", "rate", "size", "senders", "receivers", "receiver-bus", "queue", "durable",
+		"presettled", "request", "in-flight", "credit", "address-prefix", "allow-shared", "fanout", "json", "router", "edge-router"},
+		"Send and receive at a fresh address, and print the rate, the latency and any loss. An ADDRESS needs --allow-shared.", "--queue --durable --rate 5000").meaning(map[string]string{
+		"count":       "send `N` messages in all",
+		"durable":     "send durable messages, and store the queue on disk",
+		"json":        "print the result as JSON",
+		"router":      "create the queue at the router `ROUTER-ID`",
+		"edge-router": "create the queue at the edge router `EDGE-ROUTER-ID`",
+	}),
 	declare("export", ownWords, []string{"format", "unsaved", "router", "edge-router"},
 		"Print a router's running entities as a configuration file, without passwords.", "--unsaved"),
 
@@ -168,7 +177,7 @@ func Names() (names []string) {
 	return names
 }
 
-// IsTask reports whether [Parse] handles the operation. Send, receive and export have their own parsers.
+// IsTask reports whether [Parse] handles the operation. Send, receive, bench, export and apply have their own parsers.
 func (o *Operation) IsTask() bool { return o.words != ownWords }
 
 // changes reports whether the operation may change something. CALLME only echoes its request.

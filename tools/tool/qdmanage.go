@@ -51,7 +51,7 @@ func Qdmanage(version string) *cli.Command {
 	exportFlags.BoolVar(&export.Unsaved, "unsaved", false, "print only the changes that neither the file nor a store has")
 	cli.MarkAdded(exportFlags, "format", "unsaved")
 
-	applying := newApplyOptions()
+	applying, benching := newApplyOptions(), newBenchOptions()
 
 	values := connection.Values()
 	values["format"] = manage.ExportFormats
@@ -60,7 +60,7 @@ func Qdmanage(version string) *cli.Command {
 	command = &cli.Command{
 		Name: "qdmanage <operation>",
 		Intro: "Standard operations: " + strings.Join(manage.Operations, ", ") + ". For clusters, queues and replication: " + strings.Join(manage.Own(), ", ") +
-			". GET-OPERATIONS lists all operations. To try an address: send ADDRESS BODY..., receive ADDRESS. " +
+			". GET-OPERATIONS lists all operations. To try an address: send ADDRESS BODY..., receive ADDRESS. To measure rate and latency: bench. " +
 			"To print the running configuration as a file: export. To publish a fleet's shared file: apply FILE. For the options and an example of one operation: help OPERATION.",
 		Version:     version,
 		Arguments:   true,
@@ -73,6 +73,8 @@ func Qdmanage(version string) *cli.Command {
 			{Title: "Options of send and receive", Flags: messageFlags,
 				Intro: "send also takes --body TEXT, --stdin for one message per line, and --properties for the application properties. " +
 					"receive removes the messages that it prints; browse shows those of a queue without removing them."},
+			{Title: "Options of bench", Flags: benching.flags,
+				Intro: "bench sends and receives at a fresh address, and prints the rate, the latency and any loss. It also takes --count, --durable and --json."},
 			{Title: "Options of export", Flags: exportFlags,
 				Intro: "export prints a router's running entities as a configuration file, without passwords."},
 			{Title: "Options of apply", Flags: applying.flags,
@@ -88,7 +90,7 @@ func Qdmanage(version string) *cli.Command {
 				return printHelp(command, args[1:], s)
 			}
 			operation, _ := manage.Lookup(args[0])
-			checked := []*pflag.FlagSet{exportFlags, messageFlags, applying.flags}
+			checked := []*pflag.FlagSet{exportFlags, messageFlags, applying.flags, benching.flags}
 			if !operation.IsTask() { // manage.Parse checks these options of a task, and may only warn
 				checked = append(checked, flags)
 			}
@@ -98,6 +100,8 @@ func Qdmanage(version string) *cli.Command {
 			switch operation.Name {
 			case "apply":
 				return applying.run(ctx, args[1:], &connection, s)
+			case "bench":
+				return benching.run(ctx, args[1:], messages, checked, &connection, s)
 			case "export":
 				return runExport(ctx, args[1:], export, &connection, s)
 			case "send", "receive":
