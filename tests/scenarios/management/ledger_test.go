@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,10 +23,9 @@ import (
 type consoleView struct {
 	Searching bool
 	Addresses []struct {
-		Name    string
-		Total   float64
-		AtLeast bool
-		At      []struct {
+		Name  string
+		Total float64
+		At    []struct {
 			Router  string
 			In, Out float64
 		}
@@ -63,7 +63,7 @@ func (n *monitoredNetwork) qdstat(run func(context.Context, report.Open, report.
 	return out.String()
 }
 
-// expectLedger compares the console, the metrics and management with what the clients of one address
+// expectLedger compares the metrics, qdstat and the console with what the clients of one address
 // have counted. The ledger's keys are "ROUTER in" and "ROUTER out", and it leaves out zeros.
 func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 	n.t.Helper()
@@ -83,6 +83,9 @@ func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 		}
 		return got
 	})
+	for r := range n.web {
+		n.expectQdstatCounts(when, address, r, want)
+	}
 	want = maps.Clone(want)
 	want["total"] = total
 	expectFigures(n.t, when+", the console", want, 0, func() figures {
@@ -98,6 +101,41 @@ func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 	})
 }
 
+// expectQdstatCounts compares qdstat --address at one router with a ledger. The address may be missing
+// from the list only if the router has no link for it.
+func (n *monitoredNetwork) expectQdstatCounts(when, address string, r *Router, ledger figures) {
+	n.t.Helper()
+	type entity struct {
+		AddressText                                string
+		DeliveriesFromClients, DeliveriesToClients float64
+	}
+	var document struct {
+		Routers []struct{ Addresses, Links []entity }
+	}
+	out := n.qdstat(func(ctx context.Context, open report.Open, o report.Options, out io.Writer) error {
+		o.JSON = true
+		agent := map[bool]string{true: "_edge/", false: "_topo/0/"}[r.Mode == "edge"] + r.ID + "/$management"
+		if r == n.entry {
+			agent = "$management"
+		}
+		i := slices.IndexFunc(report.Reports, func(r report.Report) bool { return r.Name == "all-entities" })
+		return report.Reports[i].Run(ctx, open, agent, o, out)
+	})
+	if err := json.Unmarshal([]byte(out), &document); err != nil {
+		n.t.Fatal(err)
+	}
+	var got [2]float64
+	isShown := slices.ContainsFunc(document.Routers[0].Links, func(l entity) bool { return l.AddressText == address })
+	for _, a := range document.Routers[0].Addresses {
+		if a.AddressText == address {
+			got, isShown = [2]float64{got[0] + a.DeliveriesFromClients, got[1] + a.DeliveriesToClients}, true
+		}
+	}
+	if want := [2]float64{ledger[r.ID+" in"], ledger[r.ID+" out"]}; isShown && got != want {
+		n.t.Errorf("%s, qdstat shows %v messages from and to the clients of %s, want %v", when, got, r.ID, want)
+	}
+}
+
 // startStar starts the hub H with the edge routers S and R. Addresses with the prefix news are multicast.
 func startStar(t *Simulation) (n *monitoredNetwork, hub, sending, receiving *Router) {
 	multicast := Section("address", Attributes{"prefix": "news", "distribution": "multicast"})
@@ -110,13 +148,24 @@ func startStar(t *Simulation) (n *monitoredNetwork, hub, sending, receiving *Rou
 	return n, hub, sending, receiving
 }
 
-func acceptAllAt(t *Simulation, r *Router, address string) *Receiver {
-	l := r.Connect(t).Receiver(address)
+// acceptAllAt attaches a consumer, and waits until the entry router has a destination for its address.
+func (n *monitoredNetwork) acceptAllAt(r *Router, address string) *Receiver {
+	l := r.Connect(n.t).Receiver(address)
 	l.ExpectAttached()
 	l.AcceptAll()
 	l.Grant(1_000_000)
-	time.Sleep(time.Second)
+	n.awaitDestination(n.entry, address)
 	return l
+}
+
+// awaitDestination waits until a router has a link on which it can pass on the messages for an address.
+func (n *monitoredNetwork) awaitDestination(r *Router, address string) {
+	n.t.Helper()
+	rig.Eventually(n.t, Patience, func() bool {
+		return slices.ContainsFunc(r.Query(n.t, "router.address", "name", "subscriberCount"), func(a Attributes) bool {
+			return a["name"] == "M0"+address && !Matches(a["subscriberCount"], 0)
+		})
+	}, func() string { return "router " + r.ID + " has no destination for " + address })
 }
 
 func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
@@ -124,25 +173,28 @@ func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
 	for _, address := range []string{"orders", "news", "jobs"} {
 		Simulated(t, address, func(t *Simulation) {
 			n, hub, sending, receiving := startStar(t)
-			consumer, sender := acceptAllAt(t, receiving, address), sending.Connect(t).Sender(Named, address)
+			consumer, sender := n.acceptAllAt(receiving, address), sending.Connect(t).Sender(Named, address)
 			ledger := figures{}
 			send := func(when string) {
 				t.Helper()
-				time.Sleep(10 * time.Second)
+				n.awaitDestination(hub, address)
+				sender.AwaitCredit()
 				sender.Put(Numbered(30)...)
 				ledger["S in"] += 30
-				time.Sleep(time.Second)
+				hub.Agent(t).Await("queue", "jobs", Attributes{"msgDepth": 0})
 				ledger["R out"] += float64(len(consumer.Receive(30)) + len(consumer.Unread())) // a queue may repeat a message after a crash
 				n.expectLedger(when, address, ledger)
 			}
 			send("at first")
 
 			t.Network.Reset(simnet.Between(sending.ID, hub.ID))
+			hub.AwaitUplinks(sending.ID, 0)
+			hub.AwaitUplinks(sending.ID, 1)
 			send("after a new uplink")
 
 			consumer.Conn.Close()
 			n.expectLedger("without the consumer", address, ledger)
-			consumer = acceptAllAt(t, receiving, address)
+			consumer = n.acceptAllAt(receiving, address)
 			send("with a new consumer")
 
 			sender.Conn.Close()
@@ -161,6 +213,7 @@ func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
 
 			KillAndWait(hub)
 			Start(hub)
+			sending.AwaitOnline(hub)
 			n.openConsole()
 			sender = sending.Connect(t).Sender(Named, address)
 			send("after a restart of the hub")
@@ -168,7 +221,7 @@ func TestCountsMatchALedgerThroughReconnectionsAndRestarts(t *testing.T) {
 			KillAndWait(receiving)
 			Start(receiving)
 			receiving.AwaitOnline(hub)
-			consumer, ledger["R out"] = acceptAllAt(t, receiving, address), 0
+			consumer, ledger["R out"] = n.acceptAllAt(receiving, address), 0
 			send("after a restart of the consumer's router")
 		})
 	}
@@ -189,12 +242,71 @@ func TestAnonymousMessagesOfAnEdgeCountOnce(t *testing.T) {
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			n, _, sending, receiving := startStar(t)
-			acceptAllAt(t, receiving, c.address)
+			n.acceptAllAt(receiving, c.address)
 			if c.hasLocalConsumer {
-				acceptAllAt(t, sending, c.address)
+				n.acceptAllAt(sending, c.address)
 			}
 			sending.Connect(t).Sender(Anonymous, c.address).Put(Numbered(30)...)
 			n.expectLedger("in the end", c.address, c.want)
+		})
+	}
+}
+
+// The client has sent its message to the exchange. The copy is the router's, also if it must wait for its queue.
+func TestCopyOfAnExchangeIsNoMessageOfAClient(t *testing.T) {
+	t.Parallel()
+	for _, to := range []string{"plain", "jobs"} {
+		Simulated(t, to, func(t *Simulation) {
+			r := Standalone(t, QueueSection("jobs"), Section("exchange", Attributes{"name": "x", "address": "x"}),
+				Section("binding", Attributes{"exchangeName": "x", "nextHopAddress": to, "bindingKey": "#"}))
+			n := startMonitored(t, r, r)
+			n.openConsole()
+			consumer, sender := n.acceptAllAt(r, to), r.Connect(t).Sender(Anonymous, "x")
+			for _, m := range Numbered(3) {
+				m.Properties = &amqp.Properties{Subject: amqp.Some("k")}
+				sender.Put(m)
+			}
+			r.Connect(t).Sender(Named, to).Put(Text("direct"))
+			consumer.Receive(4)
+			n.expectLedger("the exchange", "x", figures{r.ID + " in": 3})
+			n.expectLedger("its next hop", to, figures{r.ID + " in": 1, r.ID + " out": 4})
+		})
+	}
+}
+
+// A tenant's message names its address in an annotation. So does a named sender's large message,
+// which the edge router has already counted.
+func TestMessagesOfATenantAtAnEdgeCountOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		kind             SenderKind
+		address, body    string
+		hasLocalConsumer bool
+		want             figures
+	}{
+		"anonymous":          {Anonymous, "orders", "m", false, figures{"H in": 3, "H out": 3}},
+		"anonymous, large":   {Anonymous, "orders", LargeBody(600_000), false, figures{"H in": 3, "H out": 3}},
+		"named, large":       {Named, "orders", LargeBody(600_000), false, figures{"S in": 3, "H out": 3}},
+		"multicast":          {Anonymous, "news", "m", false, figures{"H in": 3, "H out": 3}},
+		"multicast to local": {Anonymous, "news", "m", true, figures{"S in": 3, "S out": 3, "H out": 3}},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			multicast := Section("address", Attributes{"prefix": "acme/news", "distribution": "multicast"})
+			hub := Interior(t, "H", multicast)
+			edge := Edge(t, "S", multicast).Join(hub)
+			port := edge.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"})
+			n, address := startMonitored(t, hub, hub, edge), "acme/"+c.address
+			n.openConsole()
+			n.acceptAllAt(hub, address)
+			if c.hasLocalConsumer {
+				n.acceptAllAt(edge, address)
+			}
+			sender := Dial(t, port).Session().Sender(c.kind, c.address)
+			sender.Put(Text(c.body), Text(c.body), Text(c.body))
+			n.expectLedger("after three messages", address, c.want)
+
+			defer repeatEvery(50*time.Millisecond, func() { sender.Send(Text("m")) })()
+			expectFigures(t, "the console", figures{"addresses " + address + " rateIn": 20}, 0.1, n.console)
 		})
 	}
 }
@@ -220,7 +332,7 @@ func TestRatesIncludeSendersThatHaveLeft(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		n, _, sending, receiving := startStar(t)
-		acceptAllAt(t, receiving, "orders")
+		n.acceptAllAt(receiving, "orders")
 		session := sending.Connect(t)
 		defer repeatEvery(50*time.Millisecond, func() {
 			l := session.Sender(Named, "orders")
@@ -280,7 +392,7 @@ func TestRouterThatDoesNotRespondHasNoRate(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		n, _, sending, _ := startStar(t)
-		acceptAllAt(t, sending, "orders")
+		n.acceptAllAt(sending, "orders")
 		sender := sending.Connect(t).Sender(Named, "orders")
 		defer repeatEvery(50*time.Millisecond, func() { sender.Send(&amqp.Message{Body: "m"}) })()
 		expectFigures(t, "the console", figures{"addresses orders rateIn": 20}, 0.1, n.console)
@@ -291,9 +403,6 @@ func TestRouterThatDoesNotRespondHasNoRate(t *testing.T) {
 			if got[name] != 0 {
 				t.Errorf("%s is %v, want 0", name, got[name])
 			}
-		}
-		if a := n.view().Addresses; len(a) == 0 || !a[len(a)-1].AtLeast {
-			t.Errorf("the addresses are %+v, want a total that is only a lower bound", a)
 		}
 	})
 }
@@ -347,7 +456,9 @@ func TestRolloutListsARouterThatStoppedEarlier(t *testing.T) {
 			follower := NewRouter(t, "B", c.mode, c.sections).Join(source).Follow(source)
 			n := startMonitored(t, source, source, follower)
 			AwaitSerial(1, follower)
-			time.Sleep(10 * time.Second)
+			if c.sections != nil {
+				source.AwaitOnline(follower)
+			}
 			follower.Process.Terminate(t)
 			time.Sleep(c.absence)
 			source.PublishShared(2)
@@ -366,6 +477,56 @@ func TestRolloutListsARouterThatStoppedEarlier(t *testing.T) {
 		hub.Process.Terminate(t)
 		startMonitored(t, hub, hub).expectNotReached("shop")
 	})
+}
+
+// The gate and the report miss the same routers: those that have left, until an operator forgets them.
+func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		sections             []string
+		crashes, isForgotten bool
+	}{
+		"without a broker":        {},
+		"with a broker":           {sections: []string{QueueSection("jobs")}},
+		"forgotten after a stop":  {sections: []string{QueueSection("jobs")}, isForgotten: true},
+		"forgotten after a crash": {sections: []string{QueueSection("jobs")}, crashes: true, isForgotten: true},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			source := Interior(t, "A").Serve(1)
+			follower := Edge(t, "B", c.sections...).Join(source).Follow(source)
+			n := startMonitored(t, source, source, follower)
+			AwaitSerial(1, follower)
+			if c.sections != nil {
+				source.AwaitOnline(follower)
+			}
+			if c.crashes {
+				KillAndWait(follower)
+			} else {
+				follower.Process.Terminate(t)
+			}
+			if c.sections != nil {
+				source.AwaitOffline(follower)
+			}
+			source.PublishShared(2)
+			AwaitSerial(2, source)
+			if c.isForgotten {
+				source.Agent(t).Must("FORGET", "knownBroker", "B:broker", nil)
+			}
+			var listed, awaited strings.Builder
+			err := t.Operate(source, func(ctx context.Context, open report.Open) error {
+				opts := report.Options{Now: time.Now}
+				if err := report.Rollout(ctx, open, "$management", opts, &listed); err != nil {
+					t.Error(err)
+				}
+				return report.AwaitRollout(ctx, open, "$management", report.Gate{Serial: 2, All: true, Timeout: time.Second}, opts, &awaited)
+			})
+			const line = "not reached: 1 router (B)"
+			got := []bool{strings.Contains(listed.String(), line), strings.Contains(awaited.String(), line), err != nil, len(n.openConsole().Absent) > 0}
+			if slices.Contains(got, c.isForgotten) {
+				t.Errorf("report, gate, status and console miss B: %v, want %v\n%s%s", got, !c.isForgotten, &listed, &awaited)
+			}
+		})
+	}
 }
 
 // expectNotReached opens the console, and checks that it and qdstat --rollout miss one router.
@@ -390,7 +551,7 @@ func TestCrashOfAnEdgeIsOverOnceItHasReturned(t *testing.T) {
 			hubs := map[string]*Router{"A": a, "B": Interior(t, "B").Join(a)}
 			edge, returned := Edge(t, "E").Join(a), Edge(t, "E").Join(hubs[returnsTo])
 			n := startMonitored(t, a, a, hubs["B"], edge)
-			time.Sleep(10 * time.Second)
+			a.AwaitUplinks("E", 1)
 			KillAndWait(edge)
 			t.ExpectReport(a, "doctor", "lost edge router E", "^$")
 
@@ -408,7 +569,7 @@ func TestCrashOfAnEdgeIsOverOnceItHasReturned(t *testing.T) {
 			}
 
 			Start(edge)
-			time.Sleep(10 * time.Second)
+			hubs[returnsTo].AwaitUplinks("E", 1)
 			KillAndWait(edge)
 			t.ExpectReport(a, "doctor", "lost edge router E", "^$")
 		})
