@@ -35,7 +35,7 @@ func (n *node) runLength(consumers int) int {
 // consumer can take one, or the rest of the work is deferred. It skips the idle consumers that no
 // message has woken. It does nothing during a handover, a suspension or a burst of its topic.
 func (n *node) dispatch(k *core) {
-	if n.handoverDeadline != 0 || n.suspended > 0 || n.subscription.awaitsBurst() || !n.scanValues(k) || !n.wakeDelayed(k) || n.ready == nil {
+	if n.handoverDeadline != 0 || n.suspended > 0 || n.subscription.awaitsBurst(k) || !n.scanValues(k) || !n.wakeDelayed(k) || n.ready == nil {
 		return
 	}
 	r := n.ready

@@ -18,10 +18,14 @@ const (
 	burstsIn     = 16                     // its copies take this part of the smallest memory quota
 )
 
+// soonExpiry is far longer than a burst, because the last publish may take long.
+const soonExpiry = 10 * time.Second
+
 // A burst is the series of messages that one job publishes.
 type burst struct {
 	began     time.Time
 	published int
+	continues bool    // the latest message has many copies, and the next may follow it
 	bytes     int64   // of all copies, as quotas count them
 	held      []*node // the subscriptions that have waited for the burst's end
 }
@@ -29,7 +33,8 @@ type burst struct {
 // publishBurst publishes the topic's oldest waiting message, and further ones while subscriptions wait for them.
 func (t *topic) publishBurst(k *core, y yielder, n *node) {
 	b := &burst{}
-	for t.publishOldest(k, y, n, b) && len(b.held) > 0 && b.hasRoom(k, n) {
+	for t.publishOldest(k, y, n, b) && b.continues && len(b.held) > 0 && !k.turns.stopped {
+		b.continues = false // unless the next message is added too
 	}
 	for _, s := range b.held {
 		if s.subscription.burst == b {
@@ -39,35 +44,32 @@ func (t *topic) publishBurst(k *core, y yielder, n *node) {
 	}
 }
 
-// hasRoom reports whether a further message waits at the topic n, and may join the burst.
-func (b *burst) hasRoom(k *core, n *node) bool {
-	if len(n.parked.messages) == 0 || b.published >= maxBurst || k.turns.stopped {
-		return false
-	}
-	return b.bytes < k.quotas.Smallest()/burstsIn && time.Since(b.began) < maxBurstTime
-}
-
-// add counts a message that is about to be published as that many copies. It reports whether their
-// subscriptions should wait for the next message.
-func (b *burst) add(k *core, n *node, copies int, size uint32) (holds bool) {
+// add counts a message that is about to be published as that many copies, and decides whether the
+// topic n's next message joins the burst.
+func (b *burst) add(k *core, n *node, copies int, size uint32) {
 	if b.published++; b.published == 1 {
 		b.began = time.Now()
 	}
 	b.bytes += int64(copies) * (int64(size) + copyOverhead)
-	return copies > k.workQuantum && b.hasRoom(k, n)
+	isFull := b.published >= maxBurst || b.bytes >= k.quotas.Smallest()/burstsIn || time.Since(b.began) >= maxBurstTime
+	b.continues = copies > k.workQuantum && len(n.parked.messages) > 0 && !isFull
 }
 
-// hold makes a subscription that has just got a copy wait for the end of the burst, unless it has a
-// backlog from before. A subscription that nears a limit stops waiting, because it could lose messages.
-func (b *burst) hold(k *core, s *node) {
-	isNearQuota := s.onDemand != nil && k.quotas.IsShort(&s.onDemand.QueueAccount, quota.Usage{}, false)
-	switch sub := s.subscription; {
-	case isNearQuota || !s.q.HasSpareSpace():
-		sub.burst = nil
-	case sub.burst == nil && s.q.Available() == 1:
-		sub.burst, b.held = b, append(b.held, s)
+// hold asks a subscription that has just got a copy to wait for the end of the burst, unless it has a
+// backlog from before.
+func (b *burst) hold(s *node) {
+	if b.continues && s.subscription.burst == nil && s.q.Available() == 1 {
+		s.subscription.burst, b.held = b, append(b.held, s)
 	}
 }
 
-// awaitsBurst reports whether the subscription must not deliver yet. s may be nil.
-func (s *subscription) awaitsBurst() bool { return s != nil && s.burst != nil }
+// awaitsBurst reports whether the subscription must not deliver yet. It waits only while that cannot
+// cost it a message: it is far from its limits and quotas, and no message expires soon. s may be nil.
+func (s *subscription) awaitsBurst(k *core) bool {
+	if s == nil || s.burst == nil {
+		return false
+	}
+	n, expiry := s.n, s.n.q.NextExpiry()
+	isNearQuota := n.onDemand != nil && k.quotas.IsShort(&n.onDemand.QueueAccount, quota.Usage{}, false)
+	return n.q.HasSpareSpace() && !isNearQuota && (expiry == 0 || expiry > k.now+soonExpiry.Milliseconds())
+}

@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -20,6 +21,7 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 		messages, size int
 		maxCount       int64
 		userMemory     int64
+		ttl            uint32
 		otherWork      bool // the publisher's costly messages to another topic lie in between
 		least, most    int  // the publishes that are accepted before the first delivery
 	}{
@@ -28,6 +30,7 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 		"a backlog":            {messages: 100, least: 32, most: 64},
 		"a small subscription": {messages: 30, maxCount: 30, most: 29},
 		"a small quota":        {messages: 15, size: 2000, userMemory: 4 << 20, most: 6},
+		"a short time to live": {messages: 30, ttl: 5000, most: 5},
 		"other costly work":    {messages: 10, otherWork: true, least: 10, most: 11},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -44,7 +47,7 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 				l, other, release := r.link("publisher", "large"), r.link("publisher", "news"), holdTurns(t, b)
 				bodyOf := func(i int) string { return fmt.Sprint(i, strings.Repeat("x", c.size)) }
 				for i := range c.messages {
-					r.post(amqp.Transfer{Handle: l}, message(bodyOf(i)))
+					r.post(amqp.Transfer{Handle: l}, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some(cmp.Or(c.ttl, 3_600_000))}, Body: bodyOf(i)}).Append(nil))
 					if c.otherWork {
 						r.post(amqp.Transfer{Handle: other}, costlyMessage("m"))
 					}

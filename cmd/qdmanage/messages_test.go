@@ -4,12 +4,15 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -122,6 +125,33 @@ func (p *process) finish() (status int, out string) {
 	return p.ProcessState.ExitCode(), string(rest)
 }
 
+// asQueues returns a rig for one connection, to which every target looks like a queue. A test's
+// consumer can then choose the outcomes of a pipelined send.
+func (r *rig) asQueues() *rig {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	r.check(err)
+	r.Cleanup(func() { listener.Close() })
+	router, err := net.Dial("tcp", strings.TrimPrefix(r.url, "amqp://"))
+	r.check(err)
+	r.Cleanup(func() { router.Close() })
+	go func() {
+		tool, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer tool.Close()
+		go io.Copy(router, tool)
+		for b := make([]byte, 1<<16); ; {
+			n, err := router.Read(b)
+			if err != nil {
+				return
+			}
+			tool.Write(bytes.ReplaceAll(b[:n], []byte("session-end"), []byte("link-detach")))
+		}
+	}()
+	return &rig{r.T, r.ctx, "amqp://" + listener.Addr().String()}
+}
+
 // session opens a session with an independent client.
 func (r *rig) session() *goamqp.Session {
 	conn, err := goamqp.Dial(r.ctx, r.url, nil)
@@ -191,7 +221,7 @@ func TestSendReportsEveryOutcome(t *testing.T) {
 			session := r.session()
 			consumer, err := session.NewReceiver(r.ctx, "plain", &goamqp.ReceiverOptions{Credit: 100})
 			r.check(err)
-			p := r.start("send plain " + tt.args)
+			p := r.asQueues().start("send plain " + tt.args)
 			io.WriteString(p.in, tt.in)
 			messages := make([]*goamqp.Message, len(tt.outcomes))
 			for i := range messages {
@@ -226,7 +256,7 @@ func TestSendBoundsWhatIsInFlight(t *testing.T) {
 			r := newRig(t)
 			consumer, err := r.session().NewReceiver(r.ctx, "plain", &goamqp.ReceiverOptions{Credit: 1000})
 			r.check(err)
-			p := r.start("send plain --stdin --count 1000")
+			p := r.asQueues().start("send plain --stdin --count 1000")
 			io.WriteString(p.in, numbered(1, 1, tt.size))
 			for range tt.want {
 				_, err := consumer.Receive(r.ctx, nil)
@@ -289,14 +319,18 @@ func TestReceiveReturnsWhatItHasNotWritten(t *testing.T) {
 		status      int
 	}{
 		"closed pipe":             {nil, 3000, 100, 1},
-		"Ctrl-C":                  {os.Interrupt, 3000, 100, 0},
-		"SIGTERM":                 {syscall.SIGTERM, 3000, 100, 0},
-		"Ctrl-C with large lines": {os.Interrupt, 50, 200_000, 0},
+		"Ctrl-C":                  {os.Interrupt, 3000, 100, 1},
+		"SIGTERM":                 {syscall.SIGTERM, 3000, 100, 1},
+		"SIGHUP":                  {syscall.SIGHUP, 3000, 100, 1},
+		"Ctrl-C with large lines": {os.Interrupt, 50, 200_000, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			r.run("send q --stdin", numbered(1, tt.lines, tt.size))
-			p := r.start("receive q --count 0")
+			if tt.signal == syscall.SIGHUP && signal.Ignored(tt.signal) {
+				t.Skip("the tool would inherit that the signal is ignored, as under nohup")
+			}
+			p := r.start(fmt.Sprint("receive q --count ", tt.lines))
 			first := make([]byte, min(tt.size*200, 300_000)) // enough lines for the prefetch to grow
 			_, err := io.ReadFull(p.out, first)
 			r.check(err)
@@ -337,7 +371,7 @@ func TestReceiveAcceptsOnlyCompleteLines(t *testing.T) {
 		t.Run(fmt.Sprint(tt.space), func(t *testing.T) {
 			r := newRig(t)
 			r.run("send q --stdin", numbered(1, 600, 9))
-			if status := command().Main(r.arguments("receive q --count 0"), cli.Streams{Out: &limitedDisk{tt.space}, Err: io.Discard}); status != 1 {
+			if status := command().Main(r.arguments("receive q --count 600"), cli.Streams{Out: &limitedDisk{tt.space}, Err: io.Discard}); status != 1 {
 				t.Errorf("status %d, want 1", status)
 			}
 			if got := r.run(fmt.Sprint("receive q -t 10 --count ", 600-tt.lines), ""); got != numbered(tt.lines+1, 600, 9) {
@@ -377,6 +411,39 @@ func TestReceiveDoesNotPrefetch(t *testing.T) {
 				t.Errorf("statuses %d and %d, %q, and %d writes; want %d", status, sendStatus, &p.errs, writes, tt.lines)
 			}
 		})
+	}
+}
+
+// A reader such as head discards what its pipe holds, so receive must not run ahead of it.
+func TestReceiveWithoutACountPrefetchesOnlyIntoAFile(t *testing.T) {
+	r := newRig(t)
+	r.run("send q x --count 300", "")
+	lines := 0
+	out := writerFunc(func(text []byte) (int, error) {
+		if string(text) != "x\n" {
+			t.Errorf("a write has %q, want one line", text)
+		}
+		if lines++; lines > 200 {
+			return 0, syscall.EPIPE
+		}
+		return len(text), nil
+	})
+	command().Main(r.arguments("receive q --count 0"), cli.Streams{Out: out, Err: io.Discard})
+	r.run("receive q -t 10 --count 100", "")
+}
+
+// A consumer that leaves returns all that it was sent.
+func TestSendToAPlainAddressWaitsForEachOutcome(t *testing.T) {
+	r := newRig(t)
+	const lines = 500
+	leaving, err := r.session().NewReceiver(r.ctx, "plain", &goamqp.ReceiverOptions{Credit: 100})
+	r.check(err)
+	p := r.start(fmt.Sprint("send plain x --count ", lines))
+	_, err = leaving.Receive(r.ctx, nil)
+	r.check(err)
+	r.check(leaving.Close(r.ctx))
+	if p.finish(); !strings.Contains(p.errs.String(), "\nRefused: message 1\nNothing was sent after message 1 (body 1).") {
+		t.Errorf("the sender printed %q, want only the first message to be affected", &p.errs)
 	}
 }
 

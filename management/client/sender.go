@@ -17,8 +17,8 @@ const (
 	maxUnsettledBytes = 4 << 20
 )
 
-// A Sender sends a series of messages to one address, without waiting for each outcome in turn. It
-// ends with its connection.
+// A Sender sends a series of messages to one address. At a queue or topic it does not wait for each
+// outcome in turn. It ends with its connection.
 type Sender struct {
 	conn    *Conn
 	address string
@@ -141,7 +141,7 @@ func (s *Sender) advance() {
 		return
 	}
 	isNew, size := !o.started, len(o.rest)
-	if isNew && (len(s.unsettled) >= maxUnsettled || s.unsettledBytes >= maxUnsettledBytes) {
+	if isNew && (len(s.unsettled) >= s.window() || s.unsettledBytes >= maxUnsettledBytes) {
 		return
 	}
 	complete := s.conn.wire.transmit(s.link, o)
@@ -153,6 +153,15 @@ func (s *Sender) advance() {
 		s.offered = nil
 		s.sent++
 	}
+}
+
+// window returns how many messages may lack an outcome. At a plain address, a consumer that leaves
+// would return all that were sent ahead to it, from among those that other consumers accept.
+func (s *Sender) window() int {
+	if s.link.isStored {
+		return maxUnsettled
+	}
+	return 1
 }
 
 // stop ends the sending. A partly sent message is aborted, and counts as sent only if it has been

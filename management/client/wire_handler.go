@@ -45,6 +45,7 @@ func (g frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		l.Detach(true, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "a management tool has no nodes"})
 	case l.Role == amqp.RoleSender:
 		e.attached = a.Target != nil
+		e.isStored = e.attached && a.Target.ExpiryPolicy == amqp.ExpiryLinkDetach
 	case a.Source != nil:
 		e.attached, e.address = true, a.Source.Address.V
 		e.isStored = a.Source.DistributionMode != ""

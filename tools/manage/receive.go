@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -40,6 +41,7 @@ func ParseReceive(args []string, o MessageOptions) (MessageTask, error) {
 		defer receiver.Close()
 		receiver.Patient = o.Count == 0
 		p := &printer{receiver: receiver, out: s.Unbuffered(), asJSON: o.JSON, escapes: s.Terminal}
+		p.mayPrefetch = receiver.IsStored() && (o.Count > 0 || isRegularFile(p.out))
 		switch err := p.run(ctx, cmp.Or(o.Count, math.MaxInt)); {
 		case err == nil:
 			return nil
@@ -66,14 +68,17 @@ const (
 
 // A printer writes a receiver's messages as lines, and accepts each after its line is written.
 //
-// It prefetches only from a queue or topic, which loses nothing by that. It asks ahead for no more
-// messages than it has written since the output was last slow, so that a slow reader leaves the
-// messages to other consumers.
+// It asks ahead for no more messages than it has written since the output was last slow, so that a
+// slow reader leaves the messages to other consumers.
 type printer struct {
 	receiver *client.Receiver
 	out      io.Writer // without a buffer
 	asJSON   bool
 	escapes  bool // of control characters, for a terminal
+
+	// mayPrefetch needs a queue or topic, which takes unwritten messages back. It also needs a count or
+	// a file, because a pipe's reader that ends the run, such as head, discards what the pipe holds.
+	mayPrefetch bool
 
 	printed int // the messages written and accepted
 	streak  int // the messages written since the last slow write
@@ -106,10 +111,19 @@ func (p *printer) run(ctx context.Context, count int) error {
 
 // prefetch returns how many messages may be asked for beyond those that are printed.
 func (p *printer) prefetch() int {
-	if !p.receiver.IsStored() {
+	if !p.mayPrefetch {
 		return 1
 	}
 	return min(max(p.streak, 1), maxPrefetch)
+}
+
+func isRegularFile(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular()
 }
 
 // printSome prints as many of the messages as fit into one write, and accepts those whose lines

@@ -26,9 +26,9 @@ func runMessageOperation(ctx context.Context, args []string, o manage.MessageOpt
 	if err != nil {
 		return err
 	}
-	// These signals must not kill the process: without an orderly close, each prefetched message
+	// A signal must not kill the process: without an orderly close, each prefetched message
 	// would use up a delivery attempt. With SIGPIPE caught, a write to a closed pipe fails instead.
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	ctx, stop := untilTerminated(ctx)
 	defer stop()
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
@@ -40,6 +40,15 @@ func runMessageOperation(ctx context.Context, args []string, o manage.MessageOpt
 		err = run(ctx, conn, s)
 	}
 	return reportOnStderr(err, s)
+}
+
+// untilTerminated returns a context that ends at SIGTERM, or when the terminal is closed, unless the
+// process runs under nohup.
+func untilTerminated(ctx context.Context) (context.Context, context.CancelFunc) {
+	if signal.Ignored(syscall.SIGHUP) {
+		return signal.NotifyContext(ctx, syscall.SIGTERM)
+	}
+	return signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)
 }
 
 // reportOnStderr prints an error, if there is one, and returns the error for the exit status.
