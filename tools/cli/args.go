@@ -172,25 +172,20 @@ func flagsOf(set *pflag.FlagSet) []*pflag.Flag {
 	return list
 }
 
-// lookupLong returns the flag with that name, or else the flags whose names start with it. Flags added since 1.19 match a prefix
-// only if no flag of 1.19 does.
-func lookupLong(groups []Group, name string) []*pflag.Flag {
-	var old, added []*pflag.Flag
+// lookupLong returns the flag with that name, or else the oldest generation of the flags whose names start with it.
+func lookupLong(groups []Group, name string) (matches []*pflag.Flag) {
 	for flag := range allFlags(groups) {
 		switch {
 		case flag.Name == name:
 			return []*pflag.Flag{flag}
 		case !strings.HasPrefix(flag.Name, name):
-		case isAdded(flag):
-			added = append(added, flag)
-		default:
-			old = append(old, flag)
+		case matches == nil || generationOf(flag) < generationOf(matches[0]):
+			matches = []*pflag.Flag{flag}
+		case generationOf(flag) == generationOf(matches[0]):
+			matches = append(matches, flag)
 		}
 	}
-	if old == nil {
-		return added
-	}
-	return old
+	return matches
 }
 
 // lookupShort returns the flag whose shorthand is the first letter of text.

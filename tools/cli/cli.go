@@ -2,7 +2,7 @@
 // Dispatch 1.19, because scripts depend on that (MG 11.1, 11.5, 12):
 //
 //   - a long option may be abbreviated to any unique prefix;
-//   - options added since 1.19 never make an existing abbreviation ambiguous;
+//   - options added since 1.19 or 0.5.0 never make an existing abbreviation ambiguous;
 //   - options and arguments may come in any order, and where arguments are
 //     allowed an unknown option counts as an argument;
 //   - a usage error prints the usage and 1.19's error text on stderr, and
@@ -25,6 +25,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -51,20 +52,27 @@ func NewFlags() *pflag.FlagSet {
 	return flags
 }
 
-// addedAnnotation marks a flag that 1.19 does not have: see the package comment.
-const addedAnnotation = "added"
+// generationAnnotation holds the generation of a flag that 1.19 does not have. An abbreviation
+// selects among the flags of the oldest generation that it matches.
+const generationAnnotation = "generation"
 
-// MarkAdded marks flags that 1.19 does not have, so that they do not compete for abbreviations.
-func MarkAdded(flags *pflag.FlagSet, names ...string) {
+// MarkAdded marks flags that 1.19 does not have, so that they do not compete for its abbreviations.
+func MarkAdded(flags *pflag.FlagSet, names ...string) { markGeneration(flags, 1, names) }
+
+// MarkAddedLater marks flags that 0.5.0 does not have, so that they do not compete for its abbreviations either.
+func MarkAddedLater(flags *pflag.FlagSet, names ...string) { markGeneration(flags, 2, names) }
+
+func markGeneration(flags *pflag.FlagSet, generation int, names []string) {
 	for _, name := range names {
 		// SetAnnotation fails only for an unknown flag, a mistake that the help text would reveal.
-		_ = flags.SetAnnotation(name, addedAnnotation, nil)
+		_ = flags.SetAnnotation(name, generationAnnotation, []string{strconv.Itoa(generation)})
 	}
 }
 
-func isAdded(flag *pflag.Flag) bool {
-	_, ok := flag.Annotations[addedAnnotation]
-	return ok
+// generationOf returns 0 for a flag of 1.19.
+func generationOf(flag *pflag.Flag) int {
+	generation, _ := strconv.Atoi(strings.Join(flag.Annotations[generationAnnotation], ""))
+	return generation
 }
 
 // A Command is one of the command-line tools.

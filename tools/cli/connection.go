@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"qdrouter/internal/files/safefile"
 	"qdrouter/internal/files/textfile"
 	"qdrouter/management/client"
 )
@@ -38,6 +37,7 @@ type Connection struct {
 	requireTLS                            bool   // whatever the scheme of bus
 	otherBus                              string // replaces -b; see At
 	flags                                 *pflag.FlagSet
+	answers                               answers // shared with the results of At and resolve
 }
 
 const defaultBus = "0.0.0.0"
@@ -70,7 +70,7 @@ func (c *Connection) Flags() *pflag.FlagSet {
 	f.StringVar(&c.tokenFile, "token-file", "", "authenticate with the OAuth 2 token in `FILE`, and renew the token when the file changes")
 	f.String("profile", "", "read connection options from `FILE`, which has lines such as 'bus: URL' (default ~/.config/qdrouter/profile)")
 	MarkAdded(f, "ssl-password-prompt", "sasl-password-prompt", "token-file", "profile")
-	c.flags = f
+	c.flags, c.answers = f, answers{}
 	markFiles(f, "profile", "ssl-certificate", "ssl-key", "ssl-trustfile", "ssl-password-file", "sasl-password-file", "token-file")
 	return f
 }
@@ -141,16 +141,16 @@ func (c *Connection) clientOptions() (client.Options, error) {
 		User:           firstNonEmpty(c.user, u.User),
 		Password:       firstNonEmpty(c.userPassword, u.Password),
 	}
-	if err := readPassword(&opts.KeyPassword, c.keyPasswordFile); err != nil {
+	if err := c.readPassword(&opts.KeyPassword, c.keyPasswordFile); err != nil {
 		return client.Options{}, err
 	}
-	if err := readPassword(&opts.Password, c.userPasswordFile); err != nil {
+	if err := c.readPassword(&opts.Password, c.userPasswordFile); err != nil {
 		return client.Options{}, err
 	}
 	if c.userPasswordFile != "" && opts.User != "" && opts.Password == "" {
 		return client.Options{}, fmt.Errorf("%s: the password file is empty", c.userPasswordFile)
 	}
-	err = setToken(&opts, c.tokenFile)
+	err = c.setToken(&opts, c.tokenFile)
 	return opts, err
 }
 
@@ -162,11 +162,11 @@ func firstNonEmpty(a, b string) string {
 }
 
 // readPassword replaces password with the contents of file, unless file is "".
-func readPassword(password *string, file string) error {
+func (c *Connection) readPassword(password *string, file string) error {
 	if file == "" {
 		return nil
 	}
-	data, err := safefile.ReadArgument(file, safefile.Small)
+	data, err := c.answers.readFile(file)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"qdrouter/internal/files/safefile"
 	"qdrouter/internal/files/textfile"
 	"qdrouter/management/client"
 )
@@ -51,11 +50,11 @@ func (c *Connection) resolve() (resolved *Connection, skipped string, err error)
 	var profile settings
 	switch {
 	case path != "":
-		profile, err = readProfile(path)
+		profile, err = c.readProfile(path)
 	case !named:
 		path = defaultProfile()
 		if _, missing := os.Stat(path); missing == nil {
-			profile, err = readProfile(path)
+			profile, err = c.readProfile(path)
 		}
 	}
 	if err != nil {
@@ -83,6 +82,7 @@ func (c *Connection) resolve() (resolved *Connection, skipped string, err error)
 			_ = f.Value.Set(value) // each source has been checked
 		}
 	})
+	resolved.answers = c.answers
 	return resolved, skipped, nil
 }
 
@@ -173,8 +173,8 @@ func defaultProfile() string {
 }
 
 // readProfile reads a file of "option: value" lines.
-func readProfile(path string) (settings, error) {
-	data, err := safefile.ReadArgument(path, safefile.Small)
+func (c *Connection) readProfile(path string) (settings, error) {
+	data, err := c.answers.readFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the profile: %w", err)
 	}

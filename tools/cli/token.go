@@ -1,13 +1,11 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/files/safefile"
 	"qdrouter/management/client"
 )
 
@@ -25,12 +23,12 @@ func (c *Connection) checkTokenFile() error {
 }
 
 // setToken passes a token file to the client, which follows its changes. A pipe can be read only once, so its token is passed instead.
-func setToken(opts *client.Options, file string) error {
-	if !errors.Is(safefile.Check(file), safefile.ErrNotRegular) {
+func (c *Connection) setToken(opts *client.Options, file string) error {
+	if !isOneShot(file) {
 		opts.TokenFile = file
 		return nil
 	}
-	data, err := safefile.ReadArgument(file, safefile.Small)
+	data, err := c.answers.readFile(file)
 	if err != nil {
 		return fmt.Errorf("cannot read the token file: %w", err)
 	}
