@@ -292,7 +292,7 @@ def failover(a):
             left = query(members[leading([at for _, at in members])][1], 'queue')[0]['msgDepth']
             pauses.append(out['longest_pause_s'])
             unaccepted += count - out['accepted']
-            repeated += out['received'] + left - out['accepted']
+            repeated += out['received'] + out['repeated'] + left - out['accepted']
         print('leader %s, %d times: a consumer at another router pauses for %.2f s (median) and at most %.2f s; %d sends not accepted, %d messages repeated'
               % (event, len(pauses), statistics.median(pauses), max(pauses), unaccepted, repeated))
 
