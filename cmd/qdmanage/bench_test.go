@@ -20,18 +20,20 @@ import (
 	"qdrouter/tools/cli"
 )
 
-// A benchRouter is a router with the queues q and small, and templates for the prefixes tq and tt.
+// A benchRouter is a router with the queues q and small, and templates for the prefixes tq, brief and tt.
 type benchRouter struct {
 	*testing.T
 	at   string
 	stop func()
 }
 
-func startBenchRouter(t *testing.T) benchRouter {
+// startBenchRouter adds the sections in more, each of which starts with a comma.
+func startBenchRouter(t *testing.T, more ...string) benchRouter {
 	cfg, err := config.Parse("bench", config.FormatJSON, fmt.Appendf(nil, `[["router", {"id": "R"}], ["log", {"module": "DEFAULT", "enable": "error+"}],
 		["listener", {"name": "l", "host": "127.0.0.1", "port": 0, "managers": "*"}], ["broker", {"dataDir": %q}],
 		["queue", {"name": "q"}], ["queue", {"name": "small", "maxCount": 10}], ["address", {"prefix": "all", "distribution": "multicast"}],
-		["queueTemplate", {"prefix": "tq"}], ["topicTemplate", {"prefix": "tt"}]]`, t.TempDir()))
+		["queueTemplate", {"prefix": "tq"}], ["topicTemplate", {"prefix": "tt"}],
+		["queueTemplate", {"prefix": "brief", "lifetimePolicy": "delete-on-no-links"}] %s]`, t.TempDir(), strings.Join(more, "")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,8 +73,8 @@ func (r benchRouter) checkNothingIsLeft() {
 }
 
 type benchResult struct {
-	Status, Error                               string
-	Sent, Accepted, Rejected, Unsettled         int
+	Status, Error, Address                      string
+	Sent, Unsent, Accepted, Rejected, Unsettled int
 	Received, Lost, InFlight, Repeated, Foreign int
 	Seconds, MessagesPerSecond                  float64
 	LatencyMicroseconds                         struct{ P50, Max float64 }
@@ -160,7 +162,9 @@ func TestBenchAccountsForEveryMessageAndLeavesNothing(t *testing.T) {
 		{"--count 500 --queue --durable", 500, 500, 500},
 		{"--count 500 --queue --receivers 0", 500, 500, 0},
 		{"--count 100 --address-prefix tq", 100, 100, 100},
-		{"--count 100 --address-prefix tt --fanout --receivers 3", 100, 100, 300},
+		{"--count 100 --address-prefix tt --fanout --receivers 3 --allow-shared", 100, 100, 300},
+		{"--count 100 --address-prefix brief", 100, 100, 100},
+		{"--count 100 --address-prefix brief --receivers 0", 100, 100, 0},
 		{"--count 100 --address-prefix all --fanout --receivers 3", 100, 100, 300},
 		{"--count 10 --rate 100 --senders 3", 10, 10, 10},
 	} {
@@ -271,6 +275,92 @@ func TestBenchEndsWithoutCredit(t *testing.T) {
 	}
 }
 
+func TestBenchRefusesATopicBeforeItSends(t *testing.T) {
+	t.Parallel()
+	for _, args := range []string{"--fanout --durable", "--receivers 0", "--request"} {
+		t.Run(args, func(t *testing.T) {
+			t.Parallel()
+			r := startBenchRouter(t)
+			r.manage("create --type subscription topic=tt.# name=audit")
+			status, out, errs := run(strings.Fields("bench -t 60 --count 10 --address-prefix tt -b " + r.at + " " + args)...)
+			if status != 1 || out != "" || !strings.Contains(errs, "wildcard subscriptions") || strings.Contains(errs, "not deleted") {
+				t.Errorf("status %d, stdout %q, stderr %q; want only a refusal", status, out, errs)
+			}
+			if got := r.manage("query --type subscription msgDepth"); got != `[{"msgDepth": 0}]` {
+				t.Errorf("the subscription has %s, want no messages", got)
+			}
+			if got := r.manage("query --type topic name"); strings.Count(got, "tt.") > strings.Count(got, "tt.#") {
+				t.Errorf("topics after the run: %s", got)
+			}
+		})
+	}
+}
+
+func TestBenchCountsAStallAtTheEnd(t *testing.T) {
+	t.Parallel()
+	r := startBenchRouter(t)
+	got := r.bench("small --allow-shared --receivers 0 --rate 1000 --duration 1", nil)
+	if got.exit != 1 || got.Status != "failed" || got.Sent+got.Unsent != 1000 || got.Seconds < 1 || got.MessagesPerSecond > 10 {
+		t.Errorf("with a rate: got %+v, want a failure after a second, and 1000 messages sent or unsent", got)
+	}
+	got = startBenchRouter(t).bench("small --allow-shared --receivers 0 --duration 1", nil)
+	if got.Seconds < 1 || got.MessagesPerSecond > 10 {
+		t.Errorf("without a rate: got %+v, want at most 10 messages in a second", got)
+	}
+}
+
+func TestBenchNamesAQueueBehindALinkRoute(t *testing.T) {
+	t.Parallel()
+	far := startBenchRouter(t, `, ["queueTemplate", {"prefix": "far"}]`)
+	_, port, _ := net.SplitHostPort(far.at)
+	r := startBenchRouter(t, `, ["connector", {"name": "c", "host": "127.0.0.1", "port": `+port+`, "role": "route-container"}]`,
+		`, ["linkRoute", {"prefix": "far", "connection": "c", "direction": "in"}], ["linkRoute", {"prefix": "far", "connection": "c", "direction": "out"}]`)
+	for deadline := time.Now().Add(time.Minute); strings.Contains(r.manage("query --type linkRoute operStatus"), "inactive"); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the link routes stay inactive")
+		}
+	}
+	if got := r.bench("--address-prefix far --count 10", nil); got.exit != 1 || got.Received != 10 || !strings.Contains(got.errs, got.Address+" was not deleted") {
+		t.Errorf("got %+v, want a failure that names the queue", got)
+	}
+}
+
+func TestBenchDeletesTheQueueOfAnUnconnectedReceiverBus(t *testing.T) {
+	t.Parallel()
+	r, other := startBenchRouter(t), startBenchRouter(t)
+	if got := r.bench("--address-prefix tq --count 10 -t 3 --receiver-bus "+other.at, nil); got.exit == 0 || strings.Contains(got.errs, "not deleted") {
+		t.Errorf("got %+v, want a failure that leaves nothing", got)
+	}
+	r.checkNothingIsLeft()
+	other.checkNothingIsLeft()
+}
+
+// A pipe has its text only for the first reader.
+func TestBenchReadsAPipeOnce(t *testing.T) {
+	t.Parallel()
+	r := startBenchRouter(t)
+	in, out, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer in.Close()
+	out.WriteString("password")
+	out.Close()
+	if got := r.bench(fmt.Sprintf("--count 1 --receiver-bus %s --sasl-username u --sasl-password-file /dev/fd/%d", r.at, in.Fd()), nil); got.exit != 0 {
+		t.Errorf("got %+v, want success", got)
+	}
+}
+
+// An abbreviation that was unique among the options that 0.5.0 added still selects its option.
+func TestLaterOptionsLeaveTheAbbreviationsOfEarlierOnes(t *testing.T) {
+	t.Parallel()
+	for _, args := range []string{"send x hi --d", "send x hi --dur", "--dura send x hi", "export --f yaml", "export --u", "receive x --cou 1", "receive x --j"} {
+		if status, out, errs := run(strings.Fields(args + " -b host:nosuchservice")...); status != 1 {
+			t.Errorf("%s: status %d, %s%s; want only the error of the URL", args, status, out, errs)
+		}
+	}
+}
+
 func TestBenchEndsWithItsRouterAndNamesTheQueueThatRemains(t *testing.T) {
 	t.Parallel()
 	r := startBenchRouter(t)
@@ -297,7 +387,7 @@ func TestInterruptedBenchReportsAndCleansUp(t *testing.T) {
 func TestBenchRefusesBadOptionsByName(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"orders": "add --allow-shared", "orders --receivers 0": "add --allow-shared", "--allow-shared": "--allow-shared needs",
+		"orders": "add --allow-shared", "orders --receivers 0": "add --allow-shared",
 		"a b --allow-shared": "at most one argument", "a --allow-shared --queue": "--queue", "a --allow-shared --address-prefix p": "--address-prefix",
 		"--size 23": "--size", "--size big": "--size", "--size 1G": "--size", "--size 100M --senders 11": "--size",
 		"--count 0": "--count", "--duration 0": "--duration", "--duration x": "--duration",

@@ -5,24 +5,33 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 
 	"qdrouter/management/client"
+	"qdrouter/tools/load"
 )
 
 // A freshAddress is a name that only one run uses. Any queue or topic with that name is therefore
 // the run's own, whether the run or a template has created it.
 type freshAddress struct {
-	name         string
-	conn         *client.Conn
-	agentAddress string
-	stores       atomic.Bool // a queue or topic with the name may exist
+	name      string
+	home      agent
+	receivers *agent // of --receiver-bus, or nil
+
+	stores    load.Stores
+	isCreated bool // the run has asked for the queue, and was not refused
+	wasFound  bool // the home agent knew the queue or topic while the links were attached
+}
+
+// An agent is the management agent of a router, and a connection that reaches it.
+type agent struct {
+	conn    *client.Conn
+	address string
 }
 
 const typePrefix = "org.apache.qpid.dispatch."
 
 func (a *freshAddress) createQueue(ctx context.Context, durable bool) error {
-	agent, err := a.conn.Open(ctx, a.agentAddress)
+	agent, err := a.home.conn.Open(ctx, a.home.address)
 	if err != nil {
 		return err
 	}
@@ -30,44 +39,88 @@ func (a *freshAddress) createQueue(ctx context.Context, durable bool) error {
 	// An interrupt waits for the answer, so that the deletion cannot overtake the creation.
 	created, err := agent.Create(context.WithoutCancel(ctx), typePrefix+"queue", a.name, client.Map{{Key: "durable", Value: durable}})
 	_, isRefused := errors.AsType[*client.StatusError](err)
-	a.stores.Store(!isRefused)
+	a.isCreated = !isRefused
 	if attributes, ok := created.(client.Map); ok && !slices.Contains(attributes, client.Entry{Key: "durable", Value: durable}) {
 		return errors.New("--durable needs a broker that stores its queues on disk")
 	}
 	return err
 }
 
-// remove deletes the queue or topic with its messages, and returns an error if one may remain.
-func (a *freshAddress) remove(ctx context.Context) error {
-	if !a.stores.Load() {
-		return nil
+func (a *freshAddress) isAttachedToStore() bool {
+	return a.stores.AtSenders.Load() || a.stores.AtReceivers.Load()
+}
+
+// inspect runs while the links are attached, and before anything is sent. It refuses a topic unless
+// allowTopic is set, because a fresh name does not keep messages from wildcard subscriptions.
+func (a *freshAddress) inspect(ctx context.Context, allowTopic bool) error {
+	if a.isAttachedToStore() && !a.isCreated {
+		_, found, _ := a.home.request(ctx, a.name, func(agent *client.Agent, store client.Selector) error {
+			_, err := agent.Read(ctx, store)
+			return err
+		})
+		a.wasFound = found // remove reports an agent that cannot be used
 	}
-	kind, err := a.delete(ctx)
-	if err != nil {
-		return fmt.Errorf("%s was not deleted: %w\nTo delete it, run: qdmanage delete --type %s --name %[1]s ifEmpty=no", a.name, err, kind)
+	if a.stores.HasTopic.Load() && !allowTopic {
+		return fmt.Errorf("%s is a topic, so other applications' wildcard subscriptions would get the messages of bench, and could fill up. "+
+			"Nothing was sent. Use --queue or another --address-prefix, or add --allow-shared if no such subscription matches", a.name)
 	}
 	return nil
 }
 
-// delete deletes the queue, or else the topic. It returns the type that it has tried last.
-func (a *freshAddress) delete(ctx context.Context) (kind string, err error) {
+// remove deletes the queue or topic with its messages, and returns an error if one may remain.
+// hasDelivered says that a message has arrived, so that the receivers have no store of their own.
+func (a *freshAddress) remove(ctx context.Context, hasDelivered bool) error {
+	if !a.isCreated && !a.isAttachedToStore() {
+		return nil
+	}
+	deleted, err := a.home.delete(ctx, a.name)
+	if a.receivers != nil && a.stores.AtReceivers.Load() && !(hasDelivered && (deleted || err != nil)) {
+		deletedThere, errThere := a.receivers.delete(ctx, a.name)
+		if errThere != nil {
+			err = errors.Join(err, fmt.Errorf("--receiver-bus: %w", errThere))
+		}
+		deleted = deleted || deletedThere
+	}
+	// A store that the agent once knew, and now does not, has ended by its lifetime policy.
+	if err != nil || deleted || a.isCreated || a.wasFound {
+		return err
+	}
+	return fmt.Errorf("%s was not deleted: the router's management does not know this queue or topic, which may be behind a link route. "+
+		"Delete it at its broker, unless it deletes itself", a.name)
+}
+
+// delete deletes the queue or topic, and reports whether there was one.
+func (a agent) delete(ctx context.Context, name string) (deleted bool, err error) {
+	kind, deleted, err := a.request(ctx, name, func(agent *client.Agent, store client.Selector) error {
+		return agent.Delete(ctx, store, client.Entry{Key: "ifEmpty", Value: false})
+	})
+	if err != nil {
+		return false, fmt.Errorf("%s was not deleted: %w\nTo delete it, run: qdmanage delete --type %s --name %[1]s ifEmpty=no", name, err, kind)
+	}
+	return deleted, nil
+}
+
+// request calls send for the queue with that name, and for the topic if there is no such queue. It
+// returns the type that it has tried last, and whether a request has succeeded.
+func (a agent) request(ctx context.Context, name string, send func(*client.Agent, client.Selector) error) (kind string, found bool, err error) {
 	conn := a.conn
 	if conn.Err() != nil { // the router may have restarted
 		conn, err = client.Dial(ctx, conn.Options())
 		if err != nil {
-			return "queue", err
+			return "queue", false, err
 		}
 		defer conn.Close()
 	}
-	agent, err := conn.Open(ctx, a.agentAddress)
+	opened, err := conn.Open(ctx, a.address)
 	if err != nil {
-		return "queue", err
+		return "queue", false, err
 	}
+	defer opened.Close()
 	for _, kind := range []string{"queue", "topic"} {
-		err := agent.Delete(ctx, client.Selector{Type: typePrefix + kind, Name: a.name}, client.Entry{Key: "ifEmpty", Value: false})
+		err := send(opened, client.Selector{Type: typePrefix + kind, Name: name})
 		if status, ok := errors.AsType[*client.StatusError](err); !ok || status.Status != client.StatusNotFound {
-			return kind, err
+			return kind, err == nil, err
 		}
 	}
-	return "", nil
+	return "", false, nil
 }

@@ -29,20 +29,23 @@ func Run(ctx context.Context, o Options, connection *cli.Connection, s cli.Strea
 	config := o.config()
 	config.Patience = conn.Options().Timeout
 	config.DialSender, config.DialReceiver = dialerLike(conn), dialerLike(conn)
+	var receiversAgent *agent
 	if o.ReceiverBus != "" {
 		other, _, err := connection.At(o.ReceiverBus).Dial(ctx)
 		if err != nil {
 			return fmt.Errorf("--receiver-bus: %w", err)
 		}
-		other.Close()
-		config.DialReceiver = dialerLike(other)
+		other.Close() // the agent connects again if it is needed
+		config.DialReceiver, receiversAgent = dialerLike(other), &agent{other, other.Options().URL.AgentAddress("", "")}
 	}
 	config.Address = o.Address
+	var result load.Result
 	if o.Address == "" {
-		fresh := &freshAddress{name: o.Prefix + "." + strings.ToLower(rand.Text()[:16]), conn: conn, agentAddress: agentAddress}
-		config.Address, config.NoteStore = fresh.name, func() { fresh.stores.Store(true) }
+		fresh := &freshAddress{name: o.Prefix + "." + strings.ToLower(rand.Text()[:16]), home: agent{conn, agentAddress}, receivers: receiversAgent}
+		config.Address, config.Stores = fresh.name, &fresh.stores
+		config.Inspect = func() error { return fresh.inspect(context.WithoutCancel(ctx), o.AllowShared) }
 		defer func() {
-			if left := fresh.remove(context.WithoutCancel(ctx)); left != nil {
+			if left := fresh.remove(context.WithoutCancel(ctx), result.Received > 0); left != nil {
 				s.Flush() // only now, because a write to a closed pipe ends the process
 				fmt.Fprintln(s.Err, escape(left))
 				err = cmp.Or(err, cli.ErrFound)
@@ -59,7 +62,8 @@ func Run(ctx context.Context, o Options, connection *cli.Connection, s cli.Strea
 		return explain(err, config.Address)
 	}
 	ended := watch(ctx, run, s)
-	r := newReport(config, run.Close(), explain(ended, config.Address))
+	result = run.Close()
+	r := newReport(config, result, explain(ended, config.Address))
 	if o.JSON {
 		err = r.writeJSON(s.Out)
 	} else {

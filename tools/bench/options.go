@@ -78,7 +78,6 @@ func (o *Options) Check() error {
 	}{
 		{!isFresh && !o.AllowShared, fmt.Sprintf("bench would consume other applications' messages at '%s', and their consumers would get its messages. "+
 			"Omit the address to use a fresh one, use --queue for a fresh queue, or add --allow-shared", o.Address)},
-		{isFresh && o.AllowShared, "--allow-shared needs an ADDRESS"},
 		{!isFresh && o.Queue, "--queue creates a queue with a fresh name, and cannot be combined with an ADDRESS"},
 		{!isFresh && o.Given("address-prefix"), "--address-prefix starts a fresh name, and cannot be combined with an ADDRESS"},
 		{o.Prefix == "" || strings.ContainsAny(o.Prefix, "*#"), "argument --address-prefix: must not be empty or have a wildcard"},
@@ -118,7 +117,7 @@ func (o *Options) config() load.Config {
 	c := load.Config{
 		Senders: o.Senders, Receivers: o.Receivers, Size: int(o.Size), Durable: o.Durable, Presettled: o.Presettled,
 		Duration: o.duration(), Rate: o.Rate, InFlight: o.InFlight, Credit: o.Credit,
-		Request: o.Request, Fanout: o.Fanout, TakeForeign: o.AllowShared,
+		Request: o.Request, Fanout: o.Fanout, TakeForeign: o.Address != "", AskForQueue: !o.AllowShared,
 	}
 	if o.Given("count") {
 		c.Count = int64(o.Count)

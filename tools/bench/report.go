@@ -30,6 +30,7 @@ type report struct {
 	Latency           latencies `json:"latencyMicroseconds"`
 
 	Sent      int64  `json:"sent"`
+	Unsent    int64  `json:"unsent"` // were due at --rate
 	Accepted  int64  `json:"accepted"`
 	Rejected  int64  `json:"rejected"`
 	Released  int64  `json:"released"`
@@ -61,7 +62,7 @@ func newReport(c load.Config, r load.Result, ended error) *report {
 	p := &report{
 		Status: "complete", Address: c.Address, Size: c.Size, Senders: c.Senders, Receivers: c.Receivers, Seconds: r.Elapsed.Seconds(),
 		Latency: latencies{micros(l.P50), micros(l.P90), micros(l.P99), micros(l.P999), micros(l.Max)},
-		Sent:    r.Sent, Accepted: r.Accepted, Rejected: r.Rejected, Released: r.Released, Modified: r.Modified, Unsettled: r.Unsettled, Rejection: r.Rejection,
+		Sent:    r.Sent, Unsent: r.Unsent, Accepted: r.Accepted, Rejected: r.Rejected, Released: r.Released, Modified: r.Modified, Unsettled: r.Unsettled, Rejection: r.Rejection,
 		Received: r.Received, InFlight: r.Missing, Repeated: r.Repeated, Foreign: r.Foreign, config: c,
 	}
 	// A router that hangs, or still owes outcomes, may yet deliver the missing messages.
@@ -77,6 +78,8 @@ func newReport(c load.Config, r load.Result, ended error) *report {
 		p.Status, p.Error = "failed", "not every message was accepted"
 	case r.Repeated > 0:
 		p.Status, p.Error = "failed", "messages were repeated"
+	case r.Unsent > 0:
+		p.Status, p.Error = "failed", "the senders were blocked, or too slow for --rate"
 	}
 	delivered := r.Received
 	if c.Receivers == 0 {
@@ -119,6 +122,9 @@ func (p *report) writeText(out io.Writer) error {
 	}
 	row("Address", "%s", p.Address)
 	row("Sent", "%d in %.2f s, with %d bytes each", p.Sent, p.Seconds, p.Size)
+	if p.Unsent > 0 {
+		row("Unsent", "%d were due, but were never sent", p.Unsent)
+	}
 	asked := ""
 	if p.config.Rate > 0 {
 		asked = fmt.Sprintf(" (--rate %s)", formatRate(p.config.Rate))

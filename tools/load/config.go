@@ -11,6 +11,7 @@ package load
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -46,11 +47,21 @@ type Config struct {
 	Patience time.Duration // limit for each step of Start, and for a time in which nothing moves
 	Linger   time.Duration // replaces Patience once all messages are sent; 0 = Patience
 
-	// NoteStore, unless it is nil, is called for each link that a router attaches to a queue or topic.
-	// Calls may be concurrent.
-	NoteStore func()
+	// AskForQueue gives the links at Address the capability "queue", which a topic leaves out of its answer.
+	AskForQueue bool
+	// Stores, unless it is nil, is filled from the answers to the attaches.
+	Stores *Stores
+	// Inspect, unless it is nil, is called by Start before it sends anything and before it closes
+	// the links after an error. An error from Inspect ends the run.
+	Inspect func() error
 
 	Lab Lab
+}
+
+// Stores says which links at the address of a run are attached to a queue or topic.
+type Stores struct {
+	AtSenders, AtReceivers atomic.Bool
+	HasTopic               atomic.Bool // without Config.AskForQueue, only receivers notice a topic
 }
 
 // Lab has the settings that only the project's own benchmarks need. Any function may be nil.
@@ -78,14 +89,24 @@ func (c *Config) source(receiver int) amqp.Source {
 	if c.Lab.Source != nil {
 		return c.Lab.Source(receiver)
 	}
-	return amqp.Source{Address: amqp.Some(c.Address)}
+	return amqp.Source{Address: amqp.Some(c.Address), Capabilities: c.capabilities()}
 }
 
 func (c *Config) target(sender int) amqp.Target {
 	if c.Lab.Target != nil {
 		return c.Lab.Target(sender)
 	}
-	return amqp.Target{Address: amqp.Some(c.Address)}
+	return amqp.Target{Address: amqp.Some(c.Address), Capabilities: c.capabilities()}
+}
+
+// capabilityQueue is the capability by which a terminus asks for a queue, as in JMS.
+const capabilityQueue amqp.Symbol = "queue"
+
+func (c *Config) capabilities() amqp.Raw {
+	if !c.AskForQueue {
+		return nil
+	}
+	return amqp.AppendSymbol(nil, capabilityQueue)
 }
 
 func (c *Config) sections(sender int) (m amqp.Message) {

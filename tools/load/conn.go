@@ -252,11 +252,7 @@ func (h handler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 // RemoteAttach records the answer to an attach. An answer without a terminus is a refusal, whose
 // reason follows in a detach (part 2 §2.6.3). Links that a router initiates stay unanswered.
 func (h handler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
-	// Only the termini of a broker have this policy, which the run never asks for.
-	isStore := (a.Source != nil && a.Source.ExpiryPolicy == amqp.ExpiryLinkDetach) || (a.Target != nil && a.Target.ExpiryPolicy == amqp.ExpiryLinkDetach)
-	if note := h.run.config.NoteStore; isStore && note != nil {
-		note()
-	}
+	h.noteStore(l, a)
 	switch {
 	case l == h.out.link:
 		h.out.attached = a.Target != nil
@@ -266,6 +262,24 @@ func (h handler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		h.attachIn(l, amqp.Source{})
 	}
 	return nil
+}
+
+// noteStore records whether the answer to an attach shows a queue or topic at the run's address.
+// Only the termini of a broker have the expiry policy link-detach, which the run never asks for.
+func (c *conn) noteStore(l *amqp.Link, a *amqp.Attach) {
+	config, isTopic := &c.run.config, false
+	switch {
+	case config.Stores == nil:
+	case l == c.out.link && c.out.sender >= 0 && a.Target != nil && a.Target.ExpiryPolicy == amqp.ExpiryLinkDetach:
+		config.Stores.AtSenders.Store(true)
+		isTopic = config.AskForQueue && !a.Target.Capabilities.HasSymbol(capabilityQueue)
+	case l == c.in.link && a.Source != nil && !a.Source.Dynamic && a.Source.ExpiryPolicy == amqp.ExpiryLinkDetach:
+		config.Stores.AtReceivers.Store(true)
+		isTopic = a.Source.DistributionMode == "copy"
+	}
+	if isTopic {
+		config.Stores.HasTopic.Store(true)
+	}
 }
 
 func (h handler) LinkFailed(_ *amqp.Link, err *amqp.Error) {

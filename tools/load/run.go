@@ -34,6 +34,7 @@ type Run struct {
 
 	permitted atomic.Int64 // see pace.go
 	stopped   atomic.Bool
+	sentUntil atomic.Int64 // the time of StopSending or of the end of Wait, whichever came first
 
 	// Set by Start, before the first message is permitted.
 	senders, receivers []*conn
@@ -64,7 +65,11 @@ func Start(ctx context.Context, config Config) (*Run, error) {
 	}
 	r.tally = newTally(&r.config)
 	r.failed, r.fail = context.WithCancelCause(context.Background())
-	if err := r.connect(ctx); err != nil {
+	err := r.connect(ctx)
+	if config.Inspect != nil {
+		err = cmp.Or(config.Inspect(), err)
+	}
+	if err != nil {
 		r.Close()
 		return nil, err
 	}
@@ -219,6 +224,7 @@ func (r *Run) Progress() (Counts, time.Duration) {
 
 // StopSending makes the senders stop. The run is complete once their messages are accounted for.
 func (r *Run) StopSending() {
+	r.endSendingPeriod()
 	r.stopped.Store(true)
 	for _, c := range r.senders {
 		c.do(func() {}) // a sender counts its batch before it releases the lock
@@ -226,9 +232,12 @@ func (r *Run) StopSending() {
 	r.tally.noteStop()
 }
 
+func (r *Run) endSendingPeriod() { r.sentUntil.CompareAndSwap(0, int64(r.now())) }
+
 // Wait returns nil when all messages are sent and accounted for. Otherwise it returns the failure
 // of a connection, an error that wraps [ErrNoCredit] or [ErrStalled], or the error of ctx.
 func (r *Run) Wait(ctx context.Context) error {
+	defer r.endSendingPeriod()
 	sendFor := r.config.Duration
 	if r.config.Rate > 0 {
 		sendFor += 5 * tick // the last message is due at the very end
@@ -300,11 +309,17 @@ func (r *Run) Close() Result {
 			return true
 		})
 	}
+	elapsed, unsent := max(r.cut, t.lastEvent)-r.began, int64(0)
+	if period := time.Duration(r.sentUntil.Load()) - r.began; period > 0 && t.counts.Sent < r.limit {
+		elapsed = max(elapsed, min(period, r.config.Duration)) // the senders may have been blocked since the last event
+		due := int64(min(period.Seconds()*r.config.Rate, float64(r.limit)))
+		unsent = max(due-t.counts.Sent, 0)
+	}
 	h := &t.latency
 	return Result{
-		Counts: t.counts, Unsettled: t.unsettled(), Missing: t.missing(), Rejection: t.rejection,
+		Counts: t.counts, Unsent: unsent, Unsettled: t.unsettled(), Missing: t.missing(), Rejection: t.rejection,
 		Answered: !slices.ContainsFunc(all, func(c *conn) bool { return !c.engine.CloseReceived() }),
-		Elapsed:  max(r.cut, t.lastEvent) - r.began, LongestPause: t.longestPause,
+		Elapsed:  elapsed, LongestPause: t.longestPause,
 		Latency: Latency{h.quantile(0.5), h.quantile(0.9), h.quantile(0.99), h.quantile(0.999), h.max},
 	}
 }

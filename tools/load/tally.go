@@ -24,12 +24,15 @@ func (c Counts) Refused() int64 { return c.Rejected + c.Released + c.Modified }
 // A Result is what a run has measured.
 type Result struct {
 	Counts
+	Unsent    int64  // messages that were due at Config.Rate, and were never sent
 	Unsettled int64  // messages that were sent unsettled and got no outcome
 	Missing   int64  // arrivals that are owed for accepted or presettled messages
 	Answered  bool   // every peer has answered the close, and so was still alive
 	Rejection string // the reason of the first rejection
 
-	Elapsed      time.Duration // until the last event, or until the end of a run that was cut short
+	// Elapsed lasts until the last event, or until the end of a run that was cut short. With
+	// Config.Duration, it includes all the time in which the senders had messages to send.
+	Elapsed      time.Duration
 	LongestPause time.Duration // between two arrivals
 	Latency      Latency       // until the arrival, or without receivers until the outcome accepted
 }

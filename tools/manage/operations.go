@@ -104,7 +104,7 @@ var table = []*Operation{
 	}),
 	declare("bench [ADDRESS]", ownWords, []string{"count", "duration", "rate", "size", "senders", "receivers", "receiver-bus", "queue", "durable",
 		"presettled", "request", "in-flight", "credit", "address-prefix", "allow-shared", "fanout", "json", "router", "edge-router"},
-		"Send and receive at a fresh address, and print the rate, the latency and any loss. An ADDRESS needs --allow-shared.", "--queue --durable --rate 5000").meaning(map[string]string{
+		"Send and receive at a fresh address, and print the rate, the latency and any loss. An ADDRESS or a topic needs --allow-shared.", "--queue --durable --rate 5000").meaning(map[string]string{
 		"count":       "send `N` messages in all",
 		"durable":     "send durable messages, and store the queue on disk",
 		"json":        "print the result as JSON",

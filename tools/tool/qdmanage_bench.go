@@ -38,9 +38,9 @@ func newBenchOptions() *benchOptions {
 	f.IntVar(&o.InFlight, "in-flight", 0, "let a sender wait for at most `N` outcomes or replies")
 	f.IntVar(&o.Credit, "credit", 1000, "give each receiver a prefetch of `N` (default 1000)")
 	f.StringVar(&o.Prefix, "address-prefix", "bench", "start the fresh address with `PREFIX` (default bench)")
-	f.BoolVar(&o.AllowShared, "allow-shared", false, "consume any message at ADDRESS, and send to any consumer")
+	f.BoolVar(&o.AllowShared, "allow-shared", false, "allow an ADDRESS or a topic, which other applications may use")
 	f.BoolVar(&o.Fanout, "fanout", false, "expect every message at every receiver")
-	f.VisitAll(func(flag *pflag.Flag) { cli.MarkAdded(f, flag.Name) })
+	f.VisitAll(func(flag *pflag.Flag) { cli.MarkAddedLater(f, flag.Name) })
 	return o
 }
 
