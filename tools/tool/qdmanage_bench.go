@@ -3,10 +3,8 @@ package tool
 import (
 	"context"
 	"errors"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/pflag"
 
@@ -68,7 +66,7 @@ func (o *benchOptions) run(ctx context.Context, args []string, messages manage.M
 		return err
 	}
 	// A job's timeout or a closed terminal must not leave the queue behind either.
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)
+	ctx, stop := untilTerminated(ctx)
 	defer stop()
 	err := bench.Run(ctx, o.Options, connection, s)
 	if errors.Is(err, cli.ErrFound) || errors.Is(err, cli.ErrDataLost) {
