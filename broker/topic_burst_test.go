@@ -21,6 +21,7 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 		messages, size int
 		maxCount       int64
 		userMemory     int64
+		lastValueKey   string
 		ttl            uint32
 		otherWork      bool // the publisher's costly messages to another topic lie in between
 		least, most    int  // the publishes that are accepted before the first delivery
@@ -31,12 +32,13 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 		"a small subscription": {messages: 30, maxCount: 30, most: 29},
 		"a small quota":        {messages: 15, size: 2000, userMemory: 4 << 20, most: 6},
 		"a short time to live": {messages: 30, ttl: 5000, most: 5},
+		"last values":          {messages: 30, lastValueKey: "key", most: 5},
 		"other costly work":    {messages: 10, otherWork: true, least: 10, most: 11},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				b, r := startWithTopic(t, "", broker.Limits{Memory: 1 << 30, UserMemory: c.userMemory}, queue.Topic{})
-				mustSucceed(t, b.Declare(queue.Definition{Name: "large", Waypoint: true, MaxCount: c.maxCount, Topic: queue.Topic{Enabled: true}}))
+				mustSucceed(t, b.Declare(queue.Definition{Name: "large", Waypoint: true, MaxCount: c.maxCount, LastValueKey: c.lastValueKey, Topic: queue.Topic{Enabled: true}}))
 				declared := queue.Subscription{Topic: "large", Name: "all", Durable: true, Shared: true, Declared: true}
 				mustSucceed(t, b.SubscribeAndForward("", "large::all", declared, queue.Forward{}))
 				r.send(credit(r.consume("u", "large", "", ""), 0, 1000))

@@ -382,7 +382,8 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	if out.first != nil {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
-	windowClosed, isRateLimited := queued > 0 && out.sess.s.OutWindow() == 0, out.rateLimited.Load()
+	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
+	isRateLimited := queued > 0 && lc.awaitsRateLimit(out)
 	a, qe := out.addr, out.queueEnd
 	unavailable := qe != nil && a != nil && len(qe.links) == 0 && !qe.attaching
 	lc.unlock()
@@ -400,7 +401,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	switch {
 	case !isLate && (queued == 0 || since(queuedAt) < minBlockedTime):
 		return nil, 0
-	case isRateLimited && queued > 0: // the messages have aged in the link's queue, whatever its credit is now
+	case isRateLimited: // the messages have aged in the link's queue, whatever its credit is now
 		return out.blockedByUplinkRate(), queued + unsettled
 	case isLate:
 		text := "%s has not settled %s, the oldest for %s"

@@ -118,13 +118,20 @@ func (out *outLink) noteRateLimit(f *amqp.Flow) {
 	if !out.conn.isUplink() || out.closed {
 		return
 	}
-	atCeiling := queuelink.Lookup(f.Properties, propRateLimited) != nil
-	switch limited, was := atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
-	case atCeiling && !was:
+	out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil
+	switch limited, was := out.atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
+	case out.atCeiling && !was:
 		out.rateLimited.Store(true)
 	case was && !limited:
 		out.rateLimited.Store(false)
 	}
+}
+
+// awaitsRateLimit reports whether a rate limit explains the backlog of an edge router's link: the
+// interior router has promised more credit, or the backlog that the limit has caused still moves.
+func (lc *lockedConn) awaitsRateLimit(out *outLink) bool {
+	hasStopped := out.sess.s.OutWindow() == 0 || (out.noCreditSince != 0 && (lc.r.now()-out.noCreditSince)/1e9 >= int64(lc.r.stuckAfter()))
+	return out.atCeiling || (out.rateLimited.Load() && !hasStopped)
 }
 
 // reportBacklog puts the length of the link's queue into any answer to an interior router's flow,

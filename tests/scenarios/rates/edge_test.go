@@ -335,21 +335,30 @@ func TestSlowedEdgeRouterIsNoOutageAtAnyMoment(t *testing.T) {
 	})
 }
 
-// SEC 9.7: messages that have left the edge router no longer wait for its rate limit.
+// SEC 9.7: the hub's consumer stops long after the rate limit has last held anything back.
 func TestRateLimitDoesNotHideAStuckConsumer(t *testing.T) {
 	t.Parallel()
-	Simulate(t, 50*time.Millisecond, func(t *Simulation) {
-		hub, site := Interior(t, "H", VhostPolicy), Edge(t, "E")
-		site.ConnectTo(hub.Group("sites", "edge", BothLists("s", "plain")+`, "maxMessagesPerSecond": 100`))
-		Start(hub, site)
-		consumer := hub.Connect(t).Receiver("plain")
-		consumer.AcceptAll()
-		consumer.Grant(1000)
-		sender := site.Connect(t).Sender(Named, "plain")
-		for range 1250 {
-			sender.Send(Text("m"))
-		}
-		time.Sleep(10 * time.Minute) // the rate limit has long stopped mattering
-		t.ExpectReport(site, "doctor", "FAIL", "no address is blocked")
-	})
+	for name, c := range map[string]struct{ credit, senders, messages int }{
+		"all messages have left the site": {1000, 1, 1250},
+		"a backlog remains at the site":   {200, 12, 250},
+	} {
+		t.Run(name, func(t *testing.T) {
+			Simulate(t, 50*time.Millisecond, func(t *Simulation) {
+				hub, site := Interior(t, "H", VhostPolicy), Edge(t, "E")
+				site.ConnectTo(hub.Group("sites", "edge", BothLists("s", "plain")+`, "maxMessagesPerSecond": 100`))
+				Start(hub, site)
+				consumer := hub.Connect(t).Receiver("plain")
+				consumer.AcceptAll()
+				consumer.Grant(c.credit)
+				for range c.senders {
+					sender := site.Connect(t).Sender(Named, "plain")
+					for range c.messages {
+						sender.Send(Text("m"))
+					}
+				}
+				time.Sleep(10 * time.Minute)
+				t.ExpectReport(site, "doctor", "FAIL", "no address is blocked")
+			})
+		})
+	}
 }
