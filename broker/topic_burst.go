@@ -63,8 +63,8 @@ func (b *burst) hold(s *node) {
 	}
 }
 
-// awaitsBurst reports whether the subscription must not deliver yet. It waits only while that cannot
-// cost it a message: it is far from its limits and quotas, and no message can be replaced or expires
+// awaitsBurst reports whether the subscription must not deliver yet. Waiting could cost it a message, so it
+// waits only while it is far from its limits and quotas, and no message can be replaced or expires
 // soon. s may be nil.
 func (s *subscription) awaitsBurst(k *core) bool {
 	if s == nil || s.burst == nil || s.n.q.KeepsLastValues() {

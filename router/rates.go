@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
@@ -118,20 +119,13 @@ func (out *outLink) noteRateLimit(f *amqp.Flow) {
 	if !out.conn.isUplink() || out.closed {
 		return
 	}
-	out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil
-	switch limited, was := out.atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
-	case out.atCeiling && !was:
+	atCeiling := queuelink.Lookup(f.Properties, propRateLimited) != nil
+	switch limited, was := atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
+	case atCeiling && !was:
 		out.rateLimited.Store(true)
 	case was && !limited:
 		out.rateLimited.Store(false)
 	}
-}
-
-// awaitsRateLimit reports whether a rate limit explains the backlog of an edge router's link: the
-// interior router has promised more credit, or the backlog that the limit has caused still moves.
-func (lc *lockedConn) awaitsRateLimit(out *outLink) bool {
-	hasStopped := out.sess.s.OutWindow() == 0 || (out.noCreditSince != 0 && (lc.r.now()-out.noCreditSince)/1e9 >= int64(lc.r.stuckAfter()))
-	return out.atCeiling || (out.rateLimited.Load() && !hasStopped)
 }
 
 // reportBacklog puts the length of the link's queue into any answer to an interior router's flow,
@@ -158,6 +152,10 @@ func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
 	return &Blocked{Code: blockedRateLimit, Connection: o.ID, Router: r.opts.ID,
 		Text: fmt.Sprintf("The sender of user '%s' at %s is slowed by its rate limit: %s", cmp.Or(o.User, "anonymous"), o.Host, limit)}
 }
+
+// A rate limit slows a link, but does not stop it. So it explains a backlog only if the link has sent
+// a message within rateLimitPatience.
+const rateLimitPatience = time.Minute
 
 // blockedByUplinkRate explains the backlog of an edge router's link that is rateLimited.
 func (out *outLink) blockedByUplinkRate() *Blocked {

@@ -335,7 +335,7 @@ func TestSlowedEdgeRouterIsNoOutageAtAnyMoment(t *testing.T) {
 	})
 }
 
-// SEC 9.7: the hub's consumer stops long after the rate limit has last held anything back.
+// SEC 9.7: the hub's consumer stops while the site is at its rate limit.
 func TestRateLimitDoesNotHideAStuckConsumer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ credit, senders, messages int }{
