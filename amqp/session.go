@@ -312,7 +312,7 @@ func (s *Session) sendFlow(l *Link) {
 			f.DeliveryCount = Opt[uint32]{dc, l.remoteAttached}
 			upTo := l.announcedLimit()
 			f.LinkCredit = Some(uint32(max(upTo.Diff(Serial(dc)), 0)))
-			if upTo != l.Limit() {
+			if upTo != l.Limit() && !l.Choked { // a higher ceiling would not give a choked link credit
 				f.Properties = joinMaps(f.Properties, s.Conn.CeilingProperties)
 			}
 			if l.Choked {

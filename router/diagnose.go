@@ -383,7 +383,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
 	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
-	isRateLimited := queued > 0 && out.rateLimited.Load() && q.since(int64(max(out.lastSentAt, out.attachedAt))*1e9) < rateLimitPatience
+	isRateLimited := queued > 0 && lc.awaitsRateLimit(out)
 	a, qe := out.addr, out.queueEnd
 	unavailable := qe != nil && a != nil && len(qe.links) == 0 && !qe.attaching
 	lc.unlock()

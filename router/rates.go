@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
@@ -119,9 +118,9 @@ func (out *outLink) noteRateLimit(f *amqp.Flow) {
 	if !out.conn.isUplink() || out.closed {
 		return
 	}
-	atCeiling := queuelink.Lookup(f.Properties, propRateLimited) != nil
-	switch limited, was := atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
-	case atCeiling && !was:
+	out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil
+	switch limited, was := out.atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
+	case out.atCeiling && !was:
 		out.rateLimited.Store(true)
 	case was && !limited:
 		out.rateLimited.Store(false)
@@ -153,9 +152,13 @@ func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
 		Text: fmt.Sprintf("The sender of user '%s' at %s is slowed by its rate limit: %s", cmp.Or(o.User, "anonymous"), o.Host, limit)}
 }
 
-// A rate limit slows a link, but does not stop it. So it explains a backlog only if the link has sent
-// a message within rateLimitPatience.
-const rateLimitPatience = time.Minute
+// awaitsRateLimit reports whether a rate limit explains the backlog of an edge router's link. Either
+// the interior router says that its limit withholds the credit, which can take minutes after large
+// messages, or the backlog that the limit has caused still moves.
+func (lc *lockedConn) awaitsRateLimit(out *outLink) bool {
+	isMoving := lc.r.now()/1e9-int64(out.lastSentAt) < int64(lc.r.stuckAfter())
+	return (out.atCeiling && out.amqp.Credit() == 0) || (out.rateLimited.Load() && isMoving)
+}
 
 // blockedByUplinkRate explains the backlog of an edge router's link that is rateLimited.
 func (out *outLink) blockedByUplinkRate() *Blocked {

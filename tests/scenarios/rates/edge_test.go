@@ -362,3 +362,25 @@ func TestRateLimitDoesNotHideAStuckConsumer(t *testing.T) {
 		})
 	}
 }
+
+// SEC 9.7: large messages leave a debt that takes minutes to pay.
+func TestLongWaitForAByteLimitIsNoOutage(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 50*time.Millisecond, func(t *Simulation) {
+		hub, site := Interior(t, "H", VhostPolicy), Edge(t, "E")
+		site.ConnectTo(hub.Group("sites", "edge", AnyAddress+`, "maxBytesPerSecond": 5000`))
+		Start(hub, site)
+		consumer := hub.Connect(t).Receiver("plain")
+		consumer.AcceptAll()
+		consumer.Grant(1000)
+		sender := site.Connect(t).Sender(Named, "plain")
+		for range 100 {
+			sender.Send(Text(strings.Repeat("m", 100_000)))
+		}
+		time.Sleep(2 * time.Minute)
+		t.ExpectReport(hub, "doctor", "", "FAIL")
+		if reasons := fmt.Sprint(site.Query(t, "router.link", "blockedReason")); !strings.Contains(reasons, "by a rate limit") {
+			t.Errorf("the site's links have the reasons %s, want the rate limit", reasons)
+		}
+	})
+}
