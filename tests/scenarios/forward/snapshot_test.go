@@ -18,6 +18,14 @@ import (
 // with other tags, and the sender gets no outcomes. The target then has what a sender would have
 // sent between its snapshot and its return to it, under the numbers that the sender uses again.
 
+// keepFramesPlain hides the capability by which routers shorten their frames (RT F90c), because
+// rewriteAsOld cannot read those.
+func keepFramesPlain(segment []byte) {
+	if i := bytes.Index(segment, []byte("qd.short-heads")); i >= 0 {
+		copy(segment[i:], "QD")
+	}
+}
+
 // rewriteAsOld makes that change to the frames in a segment, in place.
 func rewriteAsOld(segment []byte, change func(*queuelink.Stamped)) {
 	for {
@@ -75,6 +83,7 @@ func TestAReusedNumberIsNoDuplicate(t *testing.T) {
 			Simulated(t, fmt.Sprint(c.name, "/", c.fault, "/", target), func(t *Simulation) {
 				var rewrites atomic.Bool
 				t.Network.Observe(func(segment []byte) {
+					keepFramesPlain(segment)
 					if rewrites.Load() {
 						rewriteAsOld(segment, c.change)
 					}
@@ -115,6 +124,7 @@ func TestAReusedNumberOfAHigherPriorityIsNoDuplicate(t *testing.T) {
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		var rewrites atomic.Bool
 		t.Network.Observe(func(segment []byte) {
+			keepFramesPlain(segment)
 			if rewrites.Load() {
 				rewriteAsOld(segment, func(m *queuelink.Stamped) { m.Stamp.Nonce, m.Stamp.Arrived = m.Stamp.Nonce^0x55, m.Stamp.Arrived+1 })
 			}
