@@ -194,8 +194,22 @@ func (r *Router) Kill() {
 	<-r.done
 }
 
-// Pause suspends the process with SIGSTOP.
-func (r *Router) Pause(t testing.TB) { r.signal(t, syscall.SIGSTOP) }
+// Pause suspends the process with SIGSTOP. On Linux it waits until every thread has stopped, because
+// on a busy machine the others run on until one has taken the signal.
+func (r *Router) Pause(t testing.TB) {
+	r.signal(t, syscall.SIGSTOP)
+	isRunning := func(file string) bool {
+		status, err := os.ReadFile(file)
+		return err == nil && !strings.Contains(string(status), "State:\tT") && !strings.Contains(string(status), "State:\tZ")
+	}
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", r.PID())) // the pattern is valid
+		if !slices.ContainsFunc(threads, isRunning) {
+			return
+		}
+	}
+	t.Error("the router does not stop at SIGSTOP")
+}
 
 // Resume continues the process after [Router.Pause].
 func (r *Router) Resume(t testing.TB) { r.signal(t, syscall.SIGCONT) }

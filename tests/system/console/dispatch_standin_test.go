@@ -97,6 +97,9 @@ func (s *dispatchStandIn) forward(to, from net.Conn, rewrite func(*amqp.Message)
 func (s *dispatchStandIn) rewriteFrame(frame []byte, rewrite func(*amqp.Message) bool) []byte {
 	body := frame[amqp.FrameHeaderSize:]
 	performative, n, _ := amqp.DecodePerformative(body)
+	if _, isOpen := performative.(*amqp.Open); isOpen { // 1.19 reads only plain frames (RT F90c)
+		return bytes.ReplaceAll(frame, []byte("qd.short-heads"), []byte("QD.short-heads"))
+	}
 	transfer, isTransfer := performative.(*amqp.Transfer)
 	if !isTransfer {
 		return frame
