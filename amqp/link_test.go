@@ -373,6 +373,32 @@ func TestChoked(t *testing.T) {
 	v.want(flow(1, 1, 4))
 }
 
+// TestCeilingProperties: a flow has the properties only if a higher ceiling would give the peer more credit.
+func TestCeilingProperties(t *testing.T) {
+	properties := Raw(AppendValue(nil, Map{{Key: Symbol("limited"), Value: true}}))
+	for name, c := range map[string]struct {
+		ceiling    Serial
+		choked     bool
+		credit     uint32
+		properties Raw
+	}{
+		"below the credit": {2, false, 2, properties},
+		"at the credit":    {5, false, 5, nil},
+		"choked":           {2, true, 0, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v, _ := inSession(t)
+			in := v.attachSender("in", 1, 0)
+			v.grant(in, 5)
+			in.Session.Conn.CeilingProperties, in.Choked = properties, c.choked
+			in.SetCeiling(Some(c.ceiling))
+			in.FlowDue()
+			v.want(&Flow{NextIncomingID: Some[uint32](0), IncomingWindow: 2048, OutgoingWindow: unlimited,
+				Handle: Some(in.Handle()), DeliveryCount: Some[uint32](0), LinkCredit: Some(c.credit), Properties: c.properties})
+		})
+	}
+}
+
 // TestRawTag: a delivery tag goes out as it is given, in one frame or with the first of several.
 func TestRawTag(t *testing.T) {
 	v, _ := inSession(t)

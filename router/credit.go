@@ -391,7 +391,7 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 
 // handleReceiverFlow records a receiver's credit, and sends the deliveries that it allows.
 func (lc *lockedConn) handleReceiverFlow(out *outLink, f *amqp.Flow, b *batch) {
-	out.noteRateLimit(f)
+	out.noteRateLimit(f, b)
 	if out.amqp.Credit() > 0 {
 		out.noCreditSince = 0
 		out.blocked = false

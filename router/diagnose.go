@@ -79,6 +79,8 @@ type diagnosis struct {
 	names     map[string]nameStatus      // caches what the queue directory says about each name
 	limits    map[string]*Conn           // caches the saturated router connection that slows each address
 
+	rateLimited map[*Conn]bool // caches the uplinks on which messages wait for a rate limit
+
 	refusals    map[addressEnd]*Blocked
 	inUse       map[addressEnd]bool // the address ends to which a client of this router is attached
 	outages     map[string]*Blocked
@@ -244,6 +246,9 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	if b := q.diagnoseConsumers(a); b != nil {
 		return b
 	}
+	if stuck {
+		return cmp.Or(blockedRemotely(a, unsettled), q.diagnoseStreams(a, unsettled))
+	}
 	return blockedRemotely(a, unsettled)
 }
 
@@ -315,6 +320,46 @@ func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 	for i, n := range f.remotes {
 		ids[i] = n.id
 	}
+	return blockedTowards(ids, unsettled)
+}
+
+// diagnoseStreams explains a sender's stuck messages that none of the links of its address a holds,
+// or returns nil. Over an edge connection, large messages travel on links that have no address.
+func (q *diagnosis) diagnoseStreams(a *addressEntry, unsettled uint64) *Blocked {
+	var ids []string
+	for _, out := range a.fwd.Load().outs.appendTo(nil) {
+		if out.conn.opts.Role != RoleEdge {
+			continue
+		}
+		if q.awaitsRateLimit(out.conn) {
+			return out.blockedByUplinkRate()
+		}
+		ids = append(ids, out.conn.ContainerID())
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	return blockedTowards(ids, unsettled)
+}
+
+// awaitsRateLimit reports whether messages wait for a rate limit on any link of the connection.
+func (q *diagnosis) awaitsRateLimit(c *Conn) bool {
+	if q.rateLimited == nil {
+		q.rateLimited = map[*Conn]bool{}
+		links, _ := q.r.links.all()
+		for _, l := range links {
+			if l.out != nil && l.out.isRateLimited() && !q.rateLimited[l.conn] {
+				lc := l.conn.lock()
+				q.rateLimited[l.conn] = lc.awaitsRateLimit(l.out)
+				lc.unlock()
+			}
+		}
+	}
+	return q.rateLimited[c]
+}
+
+// blockedTowards explains unsettled messages that are at or beyond one of the routers with those ids.
+func blockedTowards(ids []string, unsettled uint64) *Blocked {
 	return &Blocked{
 		Code: codeUnsettled, Router: ids[0],
 		Text: fmt.Sprintf("%s sent towards router %s and not settled yet", countMessages(unsettled, "was", "were"), strings.Join(ids, " or ")),

@@ -60,7 +60,7 @@ func (r *Router) noteLost(n int) {
 // of its uplink, because no interior router can count them.
 func (lc *lockedConn) noteLostOn(out *outLink, n int) {
 	lc.r.noteLost(n)
-	if isReported := out.backlog != nil || out.rateLimited.Load(); out.closed && !isReported {
+	if isReported := out.backlog != nil || out.isRateLimited(); out.closed && !isReported {
 		lc.reportUnsent(out.target, n)
 	}
 }
@@ -158,7 +158,7 @@ func (lc *lockedConn) countOutgoing() (held int, isDelayed bool) {
 	lc.forEachLink(func(l *link) {
 		if out := l.out; out != nil {
 			n := out.countHeld()
-			held, isDelayed = held+n, isDelayed || (n > 0 && (out.rateLimited.Load() || out.leadsToBroker()))
+			held, isDelayed = held+n, isDelayed || (n > 0 && (out.isRateLimited() || out.leadsToBroker()))
 		}
 	})
 	return held + lc.output.unwritten(), isDelayed

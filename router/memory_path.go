@@ -161,7 +161,7 @@ func (lc *lockedConn) hasStopped(out *outLink, now int64) bool {
 	switch {
 	case out.closed || out.isHalted():
 		return true
-	case out.rateLimited.Load(), lc.awaitsTurn(out, now):
+	case out.isRateLimited(), lc.awaitsTurn(out, now):
 		return false
 	case out.noCreditSince != 0 && (out.queue.n == 0 || !out.queue.at(0).started):
 		return now-out.noCreditSince-lc.networkPatience() >= slowconsumer.AbandonAfter

@@ -207,7 +207,6 @@ func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled, own bo
 		out.brokerLink.entry.noteMoved(b.now)
 	}
 	out.counts.Deliveries++
-	out.lastSentAt = b.second
 	if lc.servesClients() {
 		b.toClients.count(out)
 	}

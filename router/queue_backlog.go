@@ -74,7 +74,7 @@ func (lc *lockedConn) leaveBacklog(out *outLink) {
 // limit.
 func (out *outLink) isUnrecoverable(it *queuedDelivery) bool {
 	if out.backlog == nil {
-		return it.settled && out.rateLimited.Load()
+		return it.settled && out.isRateLimited()
 	}
 	return it.settled || (it.copy != nil && !out.queueEnd.relay && it.copy.isOrphan())
 }

@@ -3,7 +3,6 @@ package router
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
@@ -14,8 +13,7 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// This file applies the rate limits of package ratelimit to the router's links, and signals the
-// limits to edge routers (SEC 9).
+// This file applies the rate limits of package ratelimit to the router's links (SEC 9).
 
 // clientRateClass returns the rate-limit class of a client's sender. The coordinator link of a
 // library that waits for credit in a transaction, such as Qpid JMS, is exempt: its commit would
@@ -102,47 +100,6 @@ func (fh frameHandler) postAttach(ev event) {
 	limiter.DelayAttach(ev.link.amqp, func() { fh.r.postCall(arrive) })
 }
 
-// propRateLimited is a flow property with which an interior router tells an edge router that more
-// credit will follow (SEC 9.5).
-const propRateLimited amqp.Symbol = "qd.rate-limited"
-
-var rateLimitedProperties amqp.Raw = amqp.AppendValue(nil, amqp.Map{{Key: propRateLimited, Value: true}})
-
-// isUplink reports whether this is an edge router, and the peer an interior router.
-func (c *Conn) isUplink() bool { return c.opts.Role == RoleEdge && c.r.opts.Mode == Edge }
-
-// noteRateLimit records whether a flow frame on an edge router's uplink has propRateLimited. The
-// link counts as limited until its queue is empty. Otherwise the rules for slow consumers would
-// apply to the backlog as soon as the limit ended.
-func (out *outLink) noteRateLimit(f *amqp.Flow) {
-	if !out.conn.isUplink() || out.closed {
-		return
-	}
-	out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil
-	switch limited, was := out.atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
-	case out.atCeiling && !was:
-		out.rateLimited.Store(true)
-	case was && !limited:
-		out.rateLimited.Store(false)
-	}
-}
-
-// reportBacklog puts the length of the link's queue into any answer to an interior router's flow,
-// for [Router.Held].
-func (out *outLink) reportBacklog() {
-	if out.conn.isUplink() {
-		out.amqp.Available = amqp.Some(uint32(out.queue.len()))
-	}
-}
-
-// rateLimitedFirst moves the copy for a rate-limited uplink to the front, where it holds the credit
-// of a presettled multicast.
-func rateLimitedFirst(legs []leg) {
-	if i := slices.IndexFunc(legs, func(l leg) bool { return l.out != nil && l.out.rateLimited.Load() }); i > 0 {
-		legs[0], legs[i] = legs[i], legs[0]
-	}
-}
-
 // blockedByRate explains a sender that waits for a rate limit. It returns nil if limit is "".
 func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
 	if limit == "" {
@@ -150,19 +107,4 @@ func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
 	}
 	return &Blocked{Code: blockedRateLimit, Connection: o.ID, Router: r.opts.ID,
 		Text: fmt.Sprintf("The sender of user '%s' at %s is slowed by its rate limit: %s", cmp.Or(o.User, "anonymous"), o.Host, limit)}
-}
-
-// awaitsRateLimit reports whether a rate limit explains the backlog of an edge router's link. Either
-// the interior router says that its limit withholds the credit, which can take minutes after large
-// messages, or the backlog that the limit has caused still moves.
-func (lc *lockedConn) awaitsRateLimit(out *outLink) bool {
-	isMoving := lc.r.now()/1e9-int64(out.lastSentAt) < int64(lc.r.stuckAfter())
-	return (out.atCeiling && out.amqp.Credit() == 0) || (out.rateLimited.Load() && isMoving)
-}
-
-// blockedByUplinkRate explains the backlog of an edge router's link that is rateLimited.
-func (out *outLink) blockedByUplinkRate() *Blocked {
-	interior := out.conn.ContainerID()
-	return &Blocked{Code: blockedRateLimit, Router: interior,
-		Text: fmt.Sprintf("Router %s has slowed edge router %s by a rate limit", interior, out.conn.r.opts.ID)}
 }

@@ -115,7 +115,7 @@ func (lc *lockedConn) overloadByteLimit(out *outLink) int {
 func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.isInterRouter(), IsUnicast: out.addr.hasOneConsumerPerMessage()}
 	out = out.linkAhead()
-	if !out.queue.at(0).started && !out.rateLimited.Load() && out.noCreditSince != 0 {
+	if !out.queue.at(0).started && !out.isRateLimited() && out.noCreditSince != 0 {
 		o.NoCreditSince = lc.heardSince(out.noCreditSince) + lc.networkPatience()
 	}
 	if out.stall.blockedAt != 0 {

@@ -16,7 +16,7 @@ import (
 // implements commitgate.Sender.
 func (in *inLink) TransactionCredit() commitgate.Credit {
 	switch a := in.addr.Load(); {
-	case in.isRouted() && !in.pair.out.rateLimited.Load():
+	case in.isRouted() && !in.pair.out.isRateLimited():
 		return commitgate.Loan
 	case (in.usesQueue() || in.anonymous) && in.standing() != budget.WithinQuota: // an advance also serves messages that outlast their sender
 		return commitgate.None

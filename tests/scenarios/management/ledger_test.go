@@ -83,8 +83,12 @@ func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 		}
 		return got
 	})
+	listed := 0.0
 	for r := range n.web {
-		n.expectQdstatCounts(when, address, r, want)
+		listed += n.expectQdstatCounts(when, address, r, want)
+	}
+	if listed == 0 {
+		n.t.Errorf("%s, qdstat shows no message of %s at any router", when, address)
 	}
 	want = maps.Clone(want)
 	want["total"] = total
@@ -101,9 +105,9 @@ func (n *monitoredNetwork) expectLedger(when, address string, ledger figures) {
 	})
 }
 
-// expectQdstatCounts compares qdstat --address at one router with a ledger. The address may be missing
-// from the list only if the router has no link for it.
-func (n *monitoredNetwork) expectQdstatCounts(when, address string, r *Router, ledger figures) {
+// expectQdstatCounts compares qdstat --address at one router with a ledger, and returns the sum of the
+// counts that it shows. The address may be missing from the list only if the router has no link for it.
+func (n *monitoredNetwork) expectQdstatCounts(when, address string, r *Router, ledger figures) float64 {
 	n.t.Helper()
 	type entity struct {
 		AddressText                                string
@@ -134,6 +138,7 @@ func (n *monitoredNetwork) expectQdstatCounts(when, address string, r *Router, l
 	if want := [2]float64{ledger[r.ID+" in"], ledger[r.ID+" out"]}; isShown && got != want {
 		n.t.Errorf("%s, qdstat shows %v messages from and to the clients of %s, want %v", when, got, r.ID, want)
 	}
+	return got[0] + got[1]
 }
 
 // startStar starts the hub H with the edge routers S and R. Addresses with the prefix news are multicast.
