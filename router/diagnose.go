@@ -50,6 +50,8 @@ type Blocked struct {
 	// User is the peer that Text names, in the form of queuelink.User; "" = none. Only the peer's own
 	// tenant and the operators may read such a text.
 	User string
+	// Moving says that the link is slow and not stuck: it has settled a message within stuckLimit.
+	Moving bool
 }
 
 // Anonymous returns b without the identity of the peer, for a tenant to whom that is foreign.
@@ -58,7 +60,7 @@ func (b *Blocked) Anonymous() *Blocked {
 	if b.Code == BlockedRefused {
 		text = "A client outside your address space was refused"
 	}
-	return &Blocked{Code: b.Code, Text: text, Router: b.Router}
+	return &Blocked{Code: b.Code, Text: text, Router: b.Router, Moving: b.Moving}
 }
 
 // minBlockedTime is how long a link must be without credit to count as blocked rather than busy.
@@ -79,7 +81,7 @@ type diagnosis struct {
 	names     map[string]nameStatus      // caches what the queue directory says about each name
 	limits    map[string]*Conn           // caches the saturated router connection that slows each address
 
-	rateLimited map[*Conn]bool // caches the uplinks on which messages wait for a rate limit
+	streamsAwaitRateLimit func() bool // caches Router.findLimitedStream
 
 	refusals    map[addressEnd]*Blocked
 	inUse       map[addressEnd]bool // the address ends to which a client of this router is attached
@@ -94,7 +96,8 @@ type addressEnd struct {
 }
 
 func (r *Router) newDiagnosis(now int64) *diagnosis {
-	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}, names: map[string]nameStatus{}}
+	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}, names: map[string]nameStatus{},
+		streamsAwaitRateLimit: sync.OnceValue(r.findLimitedStream)}
 }
 
 // since returns the age of a time on the router's clock.
@@ -182,6 +185,27 @@ func (q *diagnosis) longestBlockedSender(a *addressEntry) *inLink {
 // diagnoseSender returns why the peer of an in-link cannot send, or why its messages are not
 // settled, or nil.
 func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
+	b := q.senderObstacle(in)
+	if b == nil || b.Connection != 0 { // a reason that names a consumer has that consumer's progress
+		return b
+	}
+	return q.withProgress(b, &in.link)
+}
+
+// withProgress returns a copy of the reason b for the link l, in which Moving is set. It returns b
+// itself if that is not about a wait for credit or settlement.
+func (q *diagnosis) withProgress(b *Blocked, l *link) *Blocked {
+	if b == nil || !slices.Contains([]string{codeNoCredit, codeUnsettled, codeNotReading, codeDraining}, b.Code) {
+		return b
+	}
+	defer l.conn.lock().unlock()
+	judged := *b
+	judged.Moving = l.counts.rate.isMoving(uint32(l.conn.r.now() / 1e9))
+	return &judged
+}
+
+// senderObstacle is diagnoseSender without the sender's progress.
+func (q *diagnosis) senderObstacle(in *inLink) *Blocked {
 	if in.isInterRouter() || in.linkType != linkEndpoint {
 		return nil // a link from another router always has credit
 	}
@@ -189,9 +213,13 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.amqp.CreditOut(), in.noCreditSince, in.credit.WaitsForMemory(), in.counts.Unsettled, in.oldCount > 0
 	usesQueue, unavailable := in.usesQueue(), in.usesQueue() && len(in.queueEnd.links) == 0
 	toExternal := usesQueue && in.queueEnd.external
-	var host string // the router of the queue
+	var host string     // the router of the queue
+	var onward *outLink // the link whose credit the sender gets
 	if usesQueue && !unavailable {
 		host, _ = in.queueEnd.links[0].queueHost.Names()
+		onward = in.queueEnd.links[0].out
+	} else if in.isRouted() {
+		onward = in.pair.out
 	}
 	limit := lc.interceptors.limiter.LinkSlowedBy(in.amqp)
 	lc.unlock()
@@ -208,6 +236,8 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return &Blocked{Code: codeMemory, Text: "Closed senders of this user have left more messages for full queues than its quota allows (maxMemoryPerUser)"}
 	case unavailable:
 		return q.queueUnavailable(a)
+	case onward != nil && (awaitsCredit || stuck) && onward.awaitsRateLimit():
+		return onward.blockedByUplinkRate()
 	case toExternal && awaitsCredit && !stuck:
 		return &Blocked{Code: codeNoCredit, Router: host, Text: fmt.Sprintf(
 			"The external broker of %s has given its sender no credit for %s", a.key.Text(), problem.LongAge(q.since(zeroAt)))}
@@ -234,7 +264,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		if b, _ := q.diagnoseReceiver(in.pair.out); b != nil || credit > 0 {
 			return b
 		}
-		return blockedByPeer(in.pair.out, codeNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.since(zeroAt)))
+		return q.withProgress(blockedByPeer(in.pair.out, codeNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.since(zeroAt))), &in.link)
 	case poor:
 		return &Blocked{Code: codeMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
@@ -323,39 +353,35 @@ func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 	return blockedTowards(ids, unsettled)
 }
 
-// diagnoseStreams explains a sender's stuck messages that none of the links of its address a holds,
-// or returns nil. Over an edge connection, large messages travel on links that have no address.
+// diagnoseStreams explains the stuck messages of an edge router's sender that none of the links of
+// its address a holds, or returns nil. Streamed messages cross the uplink on links without an address.
 func (q *diagnosis) diagnoseStreams(a *addressEntry, unsettled uint64) *Blocked {
-	var ids []string
-	for _, out := range a.fwd.Load().outs.appendTo(nil) {
-		if out.conn.opts.Role != RoleEdge {
-			continue
-		}
-		if q.awaitsRateLimit(out.conn) {
-			return out.blockedByUplinkRate()
-		}
-		ids = append(ids, out.conn.ContainerID())
-	}
-	if len(ids) == 0 {
+	if q.r.opts.Mode != Edge {
 		return nil
 	}
-	return blockedTowards(ids, unsettled)
-}
-
-// awaitsRateLimit reports whether messages wait for a rate limit on any link of the connection.
-func (q *diagnosis) awaitsRateLimit(c *Conn) bool {
-	if q.rateLimited == nil {
-		q.rateLimited = map[*Conn]bool{}
-		links, _ := q.r.links.all()
-		for _, l := range links {
-			if l.out != nil && l.out.isRateLimited() && !q.rateLimited[l.conn] {
-				lc := l.conn.lock()
-				q.rateLimited[l.conn] = lc.awaitsRateLimit(l.out)
-				lc.unlock()
-			}
+	for _, out := range a.fwd.Load().outs.appendTo(nil) {
+		switch {
+		case !out.conn.isUplink():
+		case q.streamsAwaitRateLimit():
+			return out.blockedByUplinkRate()
+		default:
+			return blockedTowards([]string{out.conn.ContainerID()}, unsettled)
 		}
 	}
-	return q.rateLimited[c]
+	return nil
+}
+
+// findLimitedStream reports whether a streamed message of this router waits for a rate limit.
+func (r *Router) findLimitedStream() bool {
+	links, _ := r.links.all()
+	return slices.ContainsFunc(links, func(l *link) bool {
+		if l.out == nil || !l.out.isRateLimited() {
+			return false
+		}
+		lc := l.conn.lock()
+		defer lc.unlock()
+		return l.out.queue.n > 0 && l.out.queue.at(0).stream != nil && lc.limitExplainsWait(l.out)
+	})
 }
 
 // blockedTowards explains unsettled messages that are at or beyond one of the routers with those ids.
@@ -408,6 +434,12 @@ func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
 // link is not blocked, or only briefly (see minBlockedTime). For a consumer whose queue is
 // unavailable, it returns that reason and 0.
 func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
+	b, n := q.receiverObstacle(out)
+	return q.withProgress(b, &out.link), n
+}
+
+// receiverObstacle is diagnoseReceiver without the receiver's progress.
+func (q *diagnosis) receiverObstacle(out *outLink) (*Blocked, uint64) {
 	if out.linkType == linkControl {
 		return nil, 0
 	}
@@ -428,7 +460,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
 	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
-	isRateLimited := queued > 0 && lc.awaitsRateLimit(out)
+	isRateLimited := queued > 0 && lc.limitExplainsWait(out)
 	a, qe := out.addr, out.queueEnd
 	unavailable := qe != nil && a != nil && len(qe.links) == 0 && !qe.attaching
 	lc.unlock()

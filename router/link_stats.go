@@ -3,6 +3,7 @@ package router
 import (
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"qdrouter/amqp"
 )
@@ -25,10 +26,14 @@ type linkCounts struct {
 type settleRate struct {
 	second  uint32
 	buckets [6]uint32
+	idleAt  uint32 // the end of the latest second with a settlement that the window has left behind; 0 = none
 }
 
 // advance moves the window to now and clears the buckets that it passes.
 func (s *settleRate) advance(now uint32) {
+	if s.second != now && s.buckets[s.second%uint32(len(s.buckets))] > 0 {
+		s.idleAt = s.second + 1
+	}
 	for n := 0; s.second != now && n < len(s.buckets); n++ {
 		s.second++
 		if now-s.second >= uint32(len(s.buckets)) {
@@ -52,6 +57,12 @@ func (s *settleRate) isRecent(now uint32) bool {
 	s.advance(now)
 	n := uint32(len(s.buckets))
 	return s.buckets[now%n]+s.buckets[(now+n-1)%n] > 0
+}
+
+// isMoving reports whether there was a settlement within stuckLimit before the second now. It also
+// advances the window.
+func (s *settleRate) isMoving(now uint32) bool {
+	return s.isRecent(now) || (s.idleAt != 0 && time.Duration(now-s.idleAt)*time.Second < stuckLimit)
 }
 
 // perSecond returns the average over the five whole seconds before now, which is in seconds. It

@@ -57,13 +57,17 @@ func (out *outLink) noteRateLimit(f *amqp.Flow, b *batch) {
 // isRateLimited reports whether a rate limit has begun the link's backlog. It needs no lock.
 func (out *outLink) isRateLimited() bool { return out.rate.ownsBacklog.Load() }
 
-// awaitsRateLimit reports whether a rate limit explains why the head of the link's queue waits.
-func (lc *lockedConn) awaitsRateLimit(out *outLink) bool {
-	if out.queue.n == 0 {
-		return false
-	}
-	awaitsCredit := out.amqp.Credit() == 0 && !out.queue.at(0).started
+// limitExplainsWait reports whether a rate limit is why the link's next message would wait.
+func (lc *lockedConn) limitExplainsWait(out *outLink) bool {
+	awaitsCredit := out.amqp.Credit() == 0 && (out.queue.n == 0 || !out.queue.at(0).started)
 	return out.rate.explainsWait(awaitsCredit, uint32(lc.r.now()/1e9), uint32(lc.r.stuckAfter()))
+}
+
+// awaitsRateLimit is limitExplainsWait for a caller that holds no lock.
+func (out *outLink) awaitsRateLimit() bool {
+	lc := out.conn.lock()
+	defer lc.unlock()
+	return lc.limitExplainsWait(out)
 }
 
 // reportBacklog puts the length of the link's queue into any answer to an interior router's flow,

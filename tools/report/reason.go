@@ -26,6 +26,7 @@ type reason struct {
 	next      step         // replaces the suggestion for the code
 	relay     bool         // the connection leads to another router, which knows the real cause
 	keepOpen  bool         // closing the connection would affect other clients, or would not help
+	isMoving  bool         // the link still settles messages, so it is slow and not stuck
 	mayBeOver bool         // the reason is a listed problem that may have ended; see useAsRecent
 }
 
@@ -82,7 +83,7 @@ func (r reason) nextStep() step {
 	}
 	switch r.code {
 	case codeUnsettled, codeNoCredit, codeNotReading, codeDraining:
-		if r.connection == "" || r.keepOpen {
+		if r.connection == "" || r.keepOpen || r.isMoving {
 			return r.option.qdstat("--clients")
 		}
 		return step{r.option.command("qdmanage", "update", "--type", "connection").Option("--id", r.connection).Words("adminStatus=deleted"),
@@ -144,6 +145,9 @@ func (s *routerState) parseReason(m client.Map) (reason, bool) {
 	if why.router == s.router {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
+	}
+	if _, why.isMoving = m.Get("moving"); why.isMoving {
+		why.severity, why.hint = severityWarning, "Messages have been settled in the last 30 s, so it may only be slow."
 	}
 	if why.code == codeRateLimit || why.code == codeSaturated { // --doctor reports the user or the connection instead of each address
 		why.severity, why.relay = severityNormal, false

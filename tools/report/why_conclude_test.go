@@ -25,6 +25,8 @@ func TestWhichReasonHidesWhich(t *testing.T) {
 		"saturation, stalled path":          {reported(codeSaturated, "9"), reported(codeUnsettled, ""), true},
 		"saturation, stalled consumer":      {reported(codeSaturated, "9"), reported(codeUnsettled, "1"), false},
 		"saturation, exchange's loss":       {reported(codeSaturated, "9"), reason{code: codeUnmatched}, false},
+		"slow consumer, stalled path":       {reason{code: codeUnsettled, connection: "1", isMoving: true}, reported(codeUnsettled, ""), true},
+		"slow consumer, stalled consumer":   {reason{code: codeUnsettled, connection: "1", isMoving: true}, reported(codeUnsettled, "2"), false},
 		"no consumer, twice":                {found(problem.NoConsumer, codeNoConsumer, ""), reported(codeNoConsumer, ""), true},
 		"blocking consumer, itself":         {found(problem.ConsumerBlocks, codeUnsettled, "1"), reported(codeUnsettled, "1"), true},
 		"blocking consumer, another":        {found(problem.ConsumerBlocks, codeUnsettled, "1"), reported(codeUnsettled, "2"), false},

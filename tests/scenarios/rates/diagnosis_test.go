@@ -163,3 +163,49 @@ func TestRateLimitDoesNotHideASlowConsumer(t *testing.T) {
 		t.ExpectReport(site, "plain", "Router H", "rate limit")
 	})
 }
+
+// SEC 9.7: each sender has its own link to a queue or link route, and its credit passes through the site.
+func TestLimitIsNotMistakenForAFullQueue(t *testing.T) {
+	t.Parallel()
+	for _, to := range []string{"queue", "routed"} {
+		t.Run(to, func(t *testing.T) {
+			Simulate(t, 10*time.Millisecond, func(t *Simulation) {
+				far, site := Standalone(t, MemoryQueueSection("routed")), Edge(t, "E")
+				hub := Interior(t, "H", VhostPolicy, MemoryQueueSection("queue"),
+					Section("connector", Attributes{"name": "far", "port": far.Listen(Attributes{"role": "broker"}), "role": "route-container"}),
+					Section("linkRoute", Attributes{"prefix": "routed", "direction": "in", "connection": "far"}))
+				site.ConnectTo(hub.Group("sites", "edge", BothLists("s", to)+`, "maxBytesPerSecond": 5000`))
+				Start(far)
+				Start(hub, site)
+				time.Sleep(5 * time.Second)
+				sender := site.Connect(t).Sender(Named, to)
+				for sender.Within(3*time.Second, func() bool { return sender.Credit() > 0 }) {
+					sender.Send(Text(LargeBody(100_000)))
+				}
+				t.ExpectReport(site, "doctor", "", "FAIL")
+				t.ExpectReport(site, to, "Router H has slowed edge router E by a rate limit", "no credit for \\d")
+			})
+		})
+	}
+}
+
+// SEC 9.7: small messages to another address keep the site at its limit.
+func TestLimitOnOtherLinksHidesNoStuckStream(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 10*time.Millisecond, func(t *Simulation) {
+		hub, site := Interior(t, "H", VhostPolicy), Edge(t, "E")
+		site.ConnectTo(hub.Group("sites", "edge", BothLists("s", "plain, other")+`, "maxMessagesPerSecond": 2`))
+		Start(hub, site)
+		hub.Connect(t).Receiver("plain")
+		hub.Connect(t).Receiver("other").AcceptAll()
+		site.Connect(t).Sender(Named, "plain").Send(Text(LargeBody(streamedSize)))
+		time.Sleep(5 * time.Second)
+		other := site.Connect(t).Sender(Named, "other")
+		for range 200 {
+			other.Send(Text("m"))
+		}
+		time.Sleep(45 * time.Second) // routers look for stuck deliveries every 30 s
+		t.ExpectReport(site, "other", "by a rate limit", "^$")
+		t.ExpectReport(site, "doctor", "FAIL +Address plain", "no address is blocked")
+	})
+}
