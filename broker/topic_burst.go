@@ -47,12 +47,16 @@ func (t *topic) publishBurst(k *core, y yielder, n *node) {
 // add counts a message that is about to be published as that many copies, and decides whether the
 // topic n's next message joins the burst.
 func (b *burst) add(k *core, n *node, copies int, size uint32) {
+	b.continues = copies > k.workQuantum && len(n.parked.messages) > 0
+	if !b.continues {
+		return
+	}
 	if b.published++; b.published == 1 {
 		b.began = time.Now()
 	}
 	b.bytes += int64(copies) * (int64(size) + copyOverhead)
 	isFull := b.published >= maxBurst || b.bytes >= k.quotas.Smallest()/burstsIn || time.Since(b.began) >= maxBurstTime
-	b.continues = copies > k.workQuantum && len(n.parked.messages) > 0 && !isFull
+	b.continues = !isFull
 }
 
 // hold asks a subscription that has just got a copy to wait for the end of the burst, unless it has a
@@ -63,11 +67,19 @@ func (b *burst) hold(s *node) {
 	}
 }
 
-// awaitsBurst reports whether the subscription must not deliver yet. Waiting could cost it a message, so it
-// waits only while it is far from its limits and quotas, and no message can be replaced or expires
-// soon. s may be nil.
+// awaitsBurst reports whether the subscription must not deliver yet. s may be nil.
+//
+// A burst never changes which messages a subscriber gets. The next message may have any size, so a
+// subscription waits only if a message that does not fit would wait too, instead of being dropped or
+// refused, or displacing another. It must also be far from its limits and quotas, and have no message
+// that expires soon.
 func (s *subscription) awaitsBurst(k *core) bool {
-	if s == nil || s.burst == nil || s.n.q.KeepsLastValues() {
+	if s == nil || s.burst == nil {
+		return false
+	}
+	d := s.n.q.Definition
+	refusesAtMaxSize := d.MaxSize > 0 && (d.FlowStopSize == 0 || s.n.hasHardLimit())
+	if !s.blocksWhenFull() || refusesAtMaxSize || d.Ring || s.n.q.KeepsLastValues() {
 		return false
 	}
 	n, expiry := s.n, s.n.q.NextExpiry()

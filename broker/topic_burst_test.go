@@ -10,7 +10,18 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/base/tuning"
+	"qdrouter/internal/queuelink"
 )
+
+// consumeSettled attaches a receiver without credit whose messages leave its queue as they are sent,
+// and returns its handle.
+func (r *routerPeer) consumeSettled(user, address string) uint32 {
+	r.handles++
+	r.send(&amqp.Attach{Name: fmt.Sprint(r.handles), Handle: r.handles, Role: amqp.RoleReceiver, SndSettleMode: amqp.Some(amqp.SndSettleModeSettled),
+		Source: &amqp.Source{Address: brokerLinkTo(address)}, Target: &amqp.Target{}, Properties: queuelink.TopicClient{Container: user}.Properties(user)})
+	want[*amqp.Attach](r.peer)
+	return r.handles
+}
 
 // The tests run in virtual time, where no burst ends by its age.
 func TestLargeTopicDeliversInBursts(t *testing.T) {
@@ -23,31 +34,45 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 		userMemory     int64
 		lastValueKey   string
 		ttl            uint32
-		otherWork      bool // the publisher's costly messages to another topic lie in between
-		least, most    int  // the publishes that are accepted before the first delivery
+		otherWork      bool             // the publisher's costly messages to another topic lie in between
+		limits         queue.Definition // the topic's maxSize, and what happens at that limit
+		lastSize       int              // replaces size for the last message
+		isLossy        bool             // the subscriptions without a consumer miss a message
+		least, most    int              // the publishes that are accepted before the first delivery
 	}{
-		"a lone message":       {messages: 1, most: 1},
-		"a short burst":        {messages: 10, least: 10, most: 10},
-		"a backlog":            {messages: 100, least: 32, most: 64},
-		"a small subscription": {messages: 30, maxCount: 30, most: 29},
-		"a small quota":        {messages: 15, size: 2000, userMemory: 4 << 20, most: 6},
-		"a short time to live": {messages: 30, ttl: 5000, most: 5},
-		"last values":          {messages: 30, lastValueKey: "key", most: 5},
-		"other costly work":    {messages: 10, otherWork: true, least: 10, most: 11},
+		"a lone message":            {messages: 1, most: 1},
+		"a short burst":             {messages: 10, least: 10, most: 10},
+		"a backlog":                 {messages: 100, least: 32, most: 64},
+		"a small subscription":      {messages: 30, maxCount: 30, most: 29},
+		"a small quota":             {messages: 15, size: 2000, userMemory: 4 << 20, most: 6},
+		"a short time to live":      {messages: 30, ttl: 5000, most: 5},
+		"last values":               {messages: 30, lastValueKey: "key", most: 5},
+		"a size limit that pauses":  {messages: 10, limits: queue.Definition{MaxSize: 1 << 20, FlowStopSize: 1 << 19}, least: 10, most: 10},
+		"a size limit that refuses": {messages: 10, limits: queue.Definition{MaxSize: 1 << 20}, most: 5},
+		"a size limit that drops":   {messages: 2, size: 300, lastSize: 800, limits: queue.Definition{MaxSize: 1000, FlowStopSize: 1000, Topic: queue.Topic{Drop: true}}, isLossy: true, most: 2},
+		"a ring":                    {messages: 2, size: 300, lastSize: 800, limits: queue.Definition{MaxSize: 1000, Ring: true}, isLossy: true, most: 2},
+		"other costly work":         {messages: 10, otherWork: true, least: 10, most: 11},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				b, r := startWithTopic(t, "", broker.Limits{Memory: 1 << 30, UserMemory: c.userMemory}, queue.Topic{})
-				mustSucceed(t, b.Declare(queue.Definition{Name: "large", Waypoint: true, MaxCount: c.maxCount, LastValueKey: c.lastValueKey, Topic: queue.Topic{Enabled: true}}))
+				large := c.limits
+				large.Name, large.Waypoint, large.Topic.Enabled, large.MaxCount, large.LastValueKey = "large", true, true, c.maxCount, c.lastValueKey
+				mustSucceed(t, b.Declare(large))
 				declared := queue.Subscription{Topic: "large", Name: "all", Durable: true, Shared: true, Declared: true}
 				mustSucceed(t, b.SubscribeAndForward("", "large::all", declared, queue.Forward{}))
-				r.send(credit(r.consume("u", "large", "", ""), 0, 1000))
+				r.send(credit(r.consumeSettled("u", "large"), 0, 1000))
 				for range 60 {
 					r.consume("u", "large", "", "")
 				}
 				r.consume("w", "news", "", slowSelector)
 				l, other, release := r.link("publisher", "large"), r.link("publisher", "news"), holdTurns(t, b)
-				bodyOf := func(i int) string { return fmt.Sprint(i, strings.Repeat("x", c.size)) }
+				bodyOf := func(i int) string {
+					if i == c.messages-1 {
+						return fmt.Sprint(i, strings.Repeat("x", cmp.Or(c.lastSize, c.size)))
+					}
+					return fmt.Sprint(i, strings.Repeat("x", c.size))
+				}
 				for i := range c.messages {
 					r.post(amqp.Transfer{Handle: l}, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some(cmp.Or(c.ttl, 3_600_000))}, Body: bodyOf(i)}).Append(nil))
 					if c.otherWork {
@@ -72,7 +97,9 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 						delivered++
 					}
 				}
-				until(t, "the declared subscription to have all messages", func() bool { return depth(b, "large::all") == int64(c.messages) })
+				if !c.isLossy {
+					until(t, "the declared subscription to have all messages", func() bool { return depth(b, "large::all") == int64(c.messages) })
+				}
 			})
 		})
 	}
