@@ -1,7 +1,6 @@
 package distance
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -67,7 +67,8 @@ func withoutCapability(t *Simulation, to int, capability string) int {
 			if err != nil {
 				return
 			}
-			w.Write(bytes.ReplaceAll(b[:n], []byte(capability), []byte(strings.ToUpper(capability))))
+			rig.HideCapability(b[:n], capability)
+			w.Write(b[:n])
 		}
 	}
 	go func() {
@@ -143,7 +144,7 @@ func TestShortHeadsAreNegotiated(t *testing.T) {
 					connector["websocketPath"] = "/"
 				}
 				if c.older {
-					connector["port"] = withoutCapability(t, port, "qd.short-heads")
+					connector["port"] = withoutCapability(t, port, rig.ShortHeads)
 				}
 				site.Sections = append(site.Sections, Section("connector", connector))
 				Start(hub, site)

@@ -11,20 +11,13 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	. "qdrouter/tests/internal/testbed"
 )
 
 // No process returns to a snapshot here. Instead the network turns the messages "new-N" into "old-N"
 // with other tags, and the sender gets no outcomes. The target then has what a sender would have
 // sent between its snapshot and its return to it, under the numbers that the sender uses again.
-
-// keepFramesPlain hides the capability by which routers shorten their frames (RT F90c), because
-// rewriteAsOld cannot read those.
-func keepFramesPlain(segment []byte) {
-	if i := bytes.Index(segment, []byte("qd.short-heads")); i >= 0 {
-		copy(segment[i:], "QD")
-	}
-}
 
 // rewriteAsOld makes that change to the frames in a segment, in place.
 func rewriteAsOld(segment []byte, change func(*queuelink.Stamped)) {
@@ -83,7 +76,7 @@ func TestAReusedNumberIsNoDuplicate(t *testing.T) {
 			Simulated(t, fmt.Sprint(c.name, "/", c.fault, "/", target), func(t *Simulation) {
 				var rewrites atomic.Bool
 				t.Network.Observe(func(segment []byte) {
-					keepFramesPlain(segment)
+					rig.KeepFramesPlain(segment)
 					if rewrites.Load() {
 						rewriteAsOld(segment, c.change)
 					}
@@ -124,7 +117,7 @@ func TestAReusedNumberOfAHigherPriorityIsNoDuplicate(t *testing.T) {
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		var rewrites atomic.Bool
 		t.Network.Observe(func(segment []byte) {
-			keepFramesPlain(segment)
+			rig.KeepFramesPlain(segment)
 			if rewrites.Load() {
 				rewriteAsOld(segment, func(m *queuelink.Stamped) { m.Stamp.Nonce, m.Stamp.Arrived = m.Stamp.Nonce^0x55, m.Stamp.Arrived+1 })
 			}

@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/internal/problem"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -40,6 +41,7 @@ func TestChangeArrivesAtOnceAndAnUnchangedTextCostsLittle(t *testing.T) {
 	simulate(t, func(t *Simulation) {
 		var spent atomic.Int64
 		t.Network.Observe(func(segment []byte) {
+			rig.KeepFramesPlain(segment)
 			if strings.Contains(string(segment), "$configuration") {
 				spent.Add(int64(len(segment)))
 			}

@@ -14,6 +14,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/tests/internal/rig"
 )
 
 // A dispatchStandIn makes a router answer management requests as Qpid Dispatch 1.19 does (MG 3, 4).
@@ -98,7 +99,7 @@ func (s *dispatchStandIn) rewriteFrame(frame []byte, rewrite func(*amqp.Message)
 	body := frame[amqp.FrameHeaderSize:]
 	performative, n, _ := amqp.DecodePerformative(body)
 	if _, isOpen := performative.(*amqp.Open); isOpen { // 1.19 reads only plain frames (RT F90c)
-		return bytes.ReplaceAll(frame, []byte("qd.short-heads"), []byte("QD.short-heads"))
+		rig.KeepFramesPlain(frame)
 	}
 	transfer, isTransfer := performative.(*amqp.Transfer)
 	if !isTransfer {
