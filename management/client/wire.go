@@ -48,7 +48,7 @@ type localLink struct {
 	// Guarded by wire.mu.
 	attached        bool
 	address         string // the router's source address, for a receiver
-	isStored        bool   // the router's terminus has a setting of a queue or topic, which a plain address would only echo (RT E14)
+	isStored        bool   // the link is attached to a queue or topic; see ShowsStore
 	arrived         []delivery
 	backlog         int   // the bytes in arrived
 	peerHasNoCredit bool  // according to the router's last flow

@@ -44,13 +44,21 @@ func (g frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		l.Attach(&amqp.Attach{})
 		l.Detach(true, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "a management tool has no nodes"})
 	case l.Role == amqp.RoleSender:
-		e.attached = a.Target != nil
-		e.isStored = e.attached && a.Target.ExpiryPolicy == amqp.ExpiryLinkDetach
+		e.attached, e.isStored = a.Target != nil, ShowsStore(a)
 	case a.Source != nil:
-		e.attached, e.address = true, a.Source.Address.V
-		e.isStored = a.Source.DistributionMode != ""
+		e.attached, e.address, e.isStored = true, a.Source.Address.V, ShowsStore(a)
 	}
 	return nil
+}
+
+// ShowsStore reports whether a router's answer to an attach shows a queue or topic. A broker states
+// its target's expiry policy and its source's distribution mode, whereas a plain address only echoes
+// the request (RT E14). The request must therefore have set neither.
+func ShowsStore(answer *amqp.Attach) bool {
+	if answer.Role == amqp.RoleReceiver {
+		return answer.Target != nil && answer.Target.ExpiryPolicy == amqp.ExpiryLinkDetach
+	}
+	return answer.Source != nil && answer.Source.DistributionMode != ""
 }
 
 // autoLinkPrefix starts the names that routers give to the links of autolinks (RT A3).

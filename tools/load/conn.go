@@ -265,15 +265,14 @@ func (h handler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 }
 
 // noteStore records whether the answer to an attach shows a queue or topic at the run's address.
-// Only the termini of a broker have the expiry policy link-detach, which the run never asks for.
 func (c *conn) noteStore(l *amqp.Link, a *amqp.Attach) {
 	config, isTopic := &c.run.config, false
 	switch {
-	case config.Stores == nil:
-	case l == c.out.link && c.out.sender >= 0 && a.Target != nil && a.Target.ExpiryPolicy == amqp.ExpiryLinkDetach:
+	case config.Stores == nil || !client.ShowsStore(a):
+	case l == c.out.link && c.out.sender >= 0 && a.Target != nil:
 		config.Stores.AtSenders.Store(true)
 		isTopic = config.AskForQueue && !a.Target.Capabilities.HasSymbol(capabilityQueue)
-	case l == c.in.link && a.Source != nil && !a.Source.Dynamic && a.Source.ExpiryPolicy == amqp.ExpiryLinkDetach:
+	case l == c.in.link && a.Source != nil && !a.Source.Dynamic:
 		config.Stores.AtReceivers.Store(true)
 		isTopic = a.Source.DistributionMode == "copy"
 	}
