@@ -351,16 +351,6 @@ func TestBenchReadsAPipeOnce(t *testing.T) {
 	}
 }
 
-// An abbreviation that was unique among the options that 0.5.0 added still selects its option.
-func TestLaterOptionsLeaveTheAbbreviationsOfEarlierOnes(t *testing.T) {
-	t.Parallel()
-	for _, args := range []string{"send x hi --d", "send x hi --dur", "--dura send x hi", "export --f yaml", "export --u", "receive x --cou 1", "receive x --j"} {
-		if status, out, errs := run(strings.Fields(args + " -b host:nosuchservice")...); status != 1 {
-			t.Errorf("%s: status %d, %s%s; want only the error of the URL", args, status, out, errs)
-		}
-	}
-}
-
 func TestBenchEndsWithItsRouterAndNamesTheQueueThatRemains(t *testing.T) {
 	t.Parallel()
 	r := startBenchRouter(t)

@@ -46,7 +46,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--name x", usage, "No operation specified"},
 		{"read -b host:nosuchservice surplus", readUsage, "Unexpected arguments: surplus"},
 		{"read --bus", readUsage, "argument -b/--bus: expected one argument"},
-		{"read --i x", usage, "ambiguous option: --i could match --identity, --indent"},
+		{"read --i x", readUsage, "ambiguous option: --i could match --identity, --indent"},
 		{"read --indent x", readUsage, "argument --indent: invalid int value: 'x'"},
 		{"help purj", usage, "there is no help for the operation 'purj' (did you mean 'purge'?)"},
 	} {

@@ -34,8 +34,8 @@ var negativeNumber = regexp.MustCompile(`^-(\d+|\d*\.\d+)$`)
 
 // normalizeArgs rewrites a command line as full option names, "--" and the arguments. It stops at --help and --version, which make
 // the rest irrelevant.
-func normalizeArgs(groups []Group, arguments bool, args []string) ([]string, error) {
-	words, err := classifyArgs(groups, args)
+func normalizeArgs(groups []Group, takes optionFilter, arguments bool, args []string) ([]string, error) {
+	words, err := classifyArgs(groups, takes, args)
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func normalizeArgs(groups []Group, arguments bool, args []string) ([]string, err
 }
 
 // classifyArgs determines for each word, regardless of its neighbours, which option it names, if any.
-func classifyArgs(groups []Group, args []string) ([]token, error) {
+func classifyArgs(groups []Group, takes optionFilter, args []string) ([]token, error) {
 	words := make([]token, len(args))
 	for i, text := range args {
 		words[i].text = text
@@ -99,7 +99,7 @@ func classifyArgs(groups []Group, args []string) ([]token, error) {
 			}
 			return words, nil
 		}
-		w, err := classifyArg(groups, text)
+		w, err := classifyArg(groups, takes, text)
 		if err != nil {
 			return nil, err
 		}
@@ -108,7 +108,7 @@ func classifyArgs(groups []Group, args []string) ([]token, error) {
 	return words, nil
 }
 
-func classifyArg(groups []Group, text string) (token, error) {
+func classifyArg(groups []Group, takes optionFilter, text string) (token, error) {
 	w := token{text: text}
 	if len(text) < 2 || text[0] != '-' {
 		return w, nil
@@ -116,7 +116,7 @@ func classifyArg(groups []Group, text string) (token, error) {
 	name, value, has := strings.Cut(text, "=")
 	var matches []*pflag.Flag
 	if strings.HasPrefix(text, "--") {
-		matches = lookupLong(groups, name[2:])
+		matches = lookupLong(groups, takes, name[2:])
 	} else if flag := lookupShort(groups, text[1:]); flag != nil {
 		matches = []*pflag.Flag{flag}
 		if name = text[:2]; len(text) > 2 && text[2] != '=' {
@@ -172,17 +172,25 @@ func flagsOf(set *pflag.FlagSet) []*pflag.Flag {
 	return list
 }
 
-// lookupLong returns the flag with that name, or else the oldest generation of the flags whose names start with it.
-func lookupLong(groups []Group, name string) (matches []*pflag.Flag) {
+// An optionFilter reports whether an option belongs to a set, such as the options of one operation.
+type optionFilter func(*pflag.Flag) bool
+
+func anyOption(*pflag.Flag) bool { return true }
+
+// lookupLong returns the flag with that name, or else the flags that the name abbreviates. Among
+// those it prefers the options of 1.19, and then the options that the chosen operation takes.
+func lookupLong(groups []Group, takes optionFilter, name string) (matches []*pflag.Flag) {
 	for flag := range allFlags(groups) {
-		switch {
-		case flag.Name == name:
+		if flag.Name == name {
 			return []*pflag.Flag{flag}
-		case !strings.HasPrefix(flag.Name, name):
-		case matches == nil || generationOf(flag) < generationOf(matches[0]):
-			matches = []*pflag.Flag{flag}
-		case generationOf(flag) == generationOf(matches[0]):
+		}
+		if strings.HasPrefix(flag.Name, name) {
 			matches = append(matches, flag)
+		}
+	}
+	for _, isPreferred := range []optionFilter{isIn119, takes} {
+		if slices.ContainsFunc(matches, isPreferred) {
+			matches = slices.DeleteFunc(matches, func(flag *pflag.Flag) bool { return !isPreferred(flag) })
 		}
 	}
 	return matches

@@ -2,7 +2,8 @@
 // Dispatch 1.19, because scripts depend on that (MG 11.1, 11.5, 12):
 //
 //   - a long option may be abbreviated to any unique prefix;
-//   - options added since 1.19 or 0.5.0 never make an existing abbreviation ambiguous;
+//   - options added since 1.19 never make one of its abbreviations ambiguous;
+//   - nor do the options of other operations than the chosen one;
 //   - options and arguments may come in any order, and where arguments are
 //     allowed an unknown option counts as an argument;
 //   - a usage error prints the usage and 1.19's error text on stderr, and
@@ -25,7 +26,6 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -52,27 +52,20 @@ func NewFlags() *pflag.FlagSet {
 	return flags
 }
 
-// generationAnnotation holds the generation of a flag that 1.19 does not have. An abbreviation
-// selects among the flags of the oldest generation that it matches.
-const generationAnnotation = "generation"
+// addedAnnotation marks a flag that 1.19 does not have.
+const addedAnnotation = "added"
 
 // MarkAdded marks flags that 1.19 does not have, so that they do not compete for its abbreviations.
-func MarkAdded(flags *pflag.FlagSet, names ...string) { markGeneration(flags, 1, names) }
-
-// MarkAddedLater marks flags that 0.5.0 does not have, so that they do not compete for its abbreviations either.
-func MarkAddedLater(flags *pflag.FlagSet, names ...string) { markGeneration(flags, 2, names) }
-
-func markGeneration(flags *pflag.FlagSet, generation int, names []string) {
+func MarkAdded(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
 		// SetAnnotation fails only for an unknown flag, a mistake that the help text would reveal.
-		_ = flags.SetAnnotation(name, generationAnnotation, []string{strconv.Itoa(generation)})
+		_ = flags.SetAnnotation(name, addedAnnotation, nil)
 	}
 }
 
-// generationOf returns 0 for a flag of 1.19.
-func generationOf(flag *pflag.Flag) int {
-	generation, _ := strconv.Atoi(strings.Join(flag.Annotations[generationAnnotation], ""))
-	return generation
+func isIn119(flag *pflag.Flag) bool {
+	_, isAdded := flag.Annotations[addedAnnotation]
+	return !isAdded
 }
 
 // A Command is one of the command-line tools.
@@ -181,13 +174,13 @@ func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bu
 		}
 		return exitOK
 	}
-	exact, err := normalizeArgs(layout.groups, c.Arguments, args)
+	exact, err := normalizeArgs(layout.groups, c.optionsOf(sub), c.Arguments, args)
 	if err == nil {
 		cmd.SetArgs(exact)
 		err = cmd.ExecuteContext(ctx)
 	}
 
-	suggestions := suggestOptions(groups, args)
+	suggestions := suggestOptions(groups, c.optionsOf(sub), args)
 	if suggestions != "" {
 		defer io.WriteString(s.Err, suggestions) // after the error
 	}

@@ -68,7 +68,7 @@ func TestNormalizeArgs(t *testing.T) {
 		{"-b x --version --indent", "--bus=x --version"},
 		{"--stdin create", "--stdin -- create"},
 	} {
-		got, err := normalizeArgs(testGroups(), true, strings.Fields(tt.args))
+		got, err := normalizeArgs(testGroups(), anyOption, true, strings.Fields(tt.args))
 		if err != nil || strings.Join(got, " ") != tt.want {
 			t.Errorf("%s: %q, %v; want %q", tt.args, strings.Join(got, " "), err, tt.want)
 		}
@@ -86,7 +86,7 @@ func TestNewOptionsLeaveAbbreviations(t *testing.T) {
 		"--conf":     "--conflict --",
 		"--conflict": "--conflict --",
 	} {
-		got, err := normalizeArgs(groups, true, []string{args})
+		got, err := normalizeArgs(groups, anyOption, true, []string{args})
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%s: %q, %v; want %q", args, strings.Join(got, " "), err, want)
 		}
@@ -95,7 +95,7 @@ func TestNewOptionsLeaveAbbreviations(t *testing.T) {
 
 // A word that contains a space is not an option, even if it starts like one.
 func TestWordWithSpaceIsAnArgument(t *testing.T) {
-	got, err := normalizeArgs(testGroups(), true, []string{"--name", "-x y", "-a b", ""})
+	got, err := normalizeArgs(testGroups(), anyOption, true, []string{"--name", "-x y", "-a b", ""})
 	if want := []string{"--name=-x y", "--", "-a b", ""}; err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, %v; want %q", got, err, want)
 	}
@@ -115,13 +115,13 @@ func TestNormalizeArgsErrors(t *testing.T) {
 		{"-c --all-entities", "argument --all-entities: not allowed with argument -c/--connections"},
 		{"-gc", "argument -c/--connections: not allowed with argument -g/--general"},
 	} {
-		_, err := normalizeArgs(testGroups(), true, strings.Fields(tt.args))
+		_, err := normalizeArgs(testGroups(), anyOption, true, strings.Fields(tt.args))
 		var usage UsageError
 		if !errors.As(err, &usage) || err.Error() != tt.want {
 			t.Errorf("%s: %v, want %s", tt.args, err, tt.want)
 		}
 	}
-	_, err := normalizeArgs(testGroups(), false, []string{"a", "-v", "--x", "c"})
+	_, err := normalizeArgs(testGroups(), anyOption, false, []string{"a", "-v", "--x", "c"})
 	if want := "unrecognized arguments: a --x c"; err == nil || err.Error() != want {
 		t.Errorf("without arguments: %v, want %s", err, want)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // A Subcommand describes an operation that the first argument of a command selects. It shapes the
-// help, the usage and the completions, and does not restrict the command line.
+// help, the usage, the completions and the abbreviations, and does not restrict the command line.
 type Subcommand struct {
 	Name     string // in lower case; the command line may have any case
 	Synopsis string // what follows the name in the usage
@@ -38,17 +38,36 @@ func (c *Command) subcommand(name string) *Subcommand {
 }
 
 // selectedSubcommand returns the subcommand that the first argument of a command line names, or nil.
+// The meaning of an abbreviation before that argument depends on the subcommand, so each word that
+// names one is tried in turn.
 func (c *Command) selectedSubcommand(groups []Group, args []string) *Subcommand {
-	words, _ := classifyArgs(groups, args) // an ambiguous option has its own error
+	for i, word := range args {
+		if sub := c.subcommand(word); sub != nil {
+			words, _ := classifyArgs(groups, c.optionsOf(sub), args[:i+1]) // an ambiguous option has its own error
+			if firstArgument(words) == i {
+				return sub
+			}
+		}
+	}
+	return nil
+}
+
+// firstArgument returns the index of the first argument that is not an option's value, or -1.
+func firstArgument(words []token) int {
 	for i := 0; i < len(words); i++ {
 		switch w := words[i]; {
 		case w.kind == tokenArgument:
-			return c.subcommand(w.text)
+			return i
 		case w.kind == tokenOption && !takesNoValue(w.flag) && !w.hasValue:
 			i++
 		}
 	}
-	return nil
+	return -1
+}
+
+// optionsOf returns the filter for the options that sub takes, or for all options if sub is nil.
+func (c *Command) optionsOf(sub *Subcommand) optionFilter {
+	return func(flag *pflag.Flag) bool { return sub == nil || c.isOptionOf(sub, flag) }
 }
 
 // isOptionOf reports whether sub lists an option, or no subcommand does.
@@ -87,7 +106,7 @@ func (c *Command) Help(subcommand string) string {
 	}
 	own := NewFlags()
 	for _, name := range sub.Options {
-		flag := *lookupLong(groups, name)[0]
+		flag := *lookupLong(groups, anyOption, name)[0]
 		flag.Usage = cmp.Or(sub.Meanings[name], flag.Usage)
 		own.AddFlag(&flag)
 	}

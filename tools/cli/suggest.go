@@ -11,12 +11,12 @@ import (
 
 // suggestOptions returns a line for each unknown option of a command line that resembles a known
 // one. The lines omit the options' values, which may be passwords.
-func suggestOptions(groups []Group, args []string) string {
+func suggestOptions(groups []Group, takes optionFilter, args []string) string {
 	var names, lines []string
 	for flag := range allFlags(groups) {
 		names = append(names, flag.Name)
 	}
-	words, _ := classifyArgs(groups, args) // an ambiguous option has its own error
+	words, _ := classifyArgs(groups, takes, args) // an ambiguous option has its own error
 	for _, w := range words {
 		if w.kind != tokenUnknown {
 			continue

@@ -104,7 +104,7 @@ func commandOptions(r *roff, c *cli.Command) {
 			r.item(term, capitalize(o.Usage)+".")
 		}
 	}
-	r.paragraph("A long option may be abbreviated to any unique prefix.")
+	r.paragraph("A long option may be abbreviated to any unique prefix. In scripts, write the full names, because a new option can make a prefix ambiguous.")
 }
 
 // toolFooter adds the EXIT STATUS and SEE ALSO sections of a tool that connects to a router.

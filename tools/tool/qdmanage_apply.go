@@ -30,7 +30,7 @@ func (o *gateOptions) addTo(flags *pflag.FlagSet) {
 	o.timeout = defaultWait
 	flags.BoolVar(&o.all, "all", false, "wait for every router, also if it is offline or unchanged")
 	flags.Var(&o.timeout, "wait-timeout", "fail if the routers have not applied the shared file within `DURATION` (default 60s)")
-	cli.MarkAddedLater(flags, "all", "wait-timeout")
+	cli.MarkAdded(flags, "all", "wait-timeout")
 }
 
 func (o *gateOptions) check() error {
@@ -53,7 +53,7 @@ func newApplyOptions() *applyOptions {
 	o.flags.BoolVar(&o.dryRun, "dry-run", false, "print the plan, and change nothing")
 	o.flags.BoolVar(&o.yes, "yes", false, "apply the plan without asking, even if it deletes messages")
 	o.flags.Int64Var(&o.serial, "serial", 0, "number the file `N` instead of by the time; for hubs that are behind their sites")
-	cli.MarkAddedLater(o.flags, "dry-run", "yes", "serial")
+	cli.MarkAdded(o.flags, "dry-run", "yes", "serial")
 	o.addTo(o.flags)
 	return o
 }

@@ -38,7 +38,7 @@ func newBenchOptions() *benchOptions {
 	f.StringVar(&o.Prefix, "address-prefix", "bench", "start the fresh address with `PREFIX` (default bench)")
 	f.BoolVar(&o.AllowShared, "allow-shared", false, "allow an ADDRESS or a topic, which other applications may use")
 	f.BoolVar(&o.Fanout, "fanout", false, "expect every message at every receiver")
-	f.VisitAll(func(flag *pflag.Flag) { cli.MarkAddedLater(f, flag.Name) })
+	f.VisitAll(func(flag *pflag.Flag) { cli.MarkAdded(f, flag.Name) })
 	return o
 }
 

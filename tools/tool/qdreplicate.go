@@ -27,7 +27,6 @@ func Qdreplicate(version string) *cli.Command {
 	wait := cli.Seconds(30)
 	flags.Var(&wait, "wait", "fail when --promote or --resume makes no progress for `SECS` seconds (default 30)")
 	connection.TargetFlags(flags)
-	cli.MarkAddedLater(flags, "router", "edge-router")
 	options := connection.Flags()
 	return &cli.Command{
 		Name:      "qdreplicate [router-addr]",

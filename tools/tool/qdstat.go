@@ -59,7 +59,7 @@ func Qdstat(version string) *cli.Command {
 	var gate gateOptions
 	waiting := cli.NewFlags()
 	serial := waiting.Int64("wait", 0, "wait until every hub and connected router has applied `SERIAL` or a later one; the exit status is 1 otherwise")
-	cli.MarkAddedLater(waiting, "wait")
+	cli.MarkAdded(waiting, "wait")
 	gate.addTo(waiting)
 
 	return &cli.Command{
