@@ -114,6 +114,10 @@ func (r *rig) start(args string) *process {
 	p.Env, p.out, p.Stdout, p.Stderr = append(os.Environ(), asTool+"=1"), out, stdout, &p.errs
 	p.in, err = p.StdinPipe()
 	r.check(err)
+	// A child inherits an ignored signal, as under nohup, but gets the default for a handled one.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
 	r.check(p.Start())
 	return p
 }
@@ -327,9 +331,6 @@ func TestReceiveReturnsWhatItHasNotWritten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			r.run("send q --stdin", numbered(1, tt.lines, tt.size))
-			if tt.signal == syscall.SIGHUP && signal.Ignored(tt.signal) {
-				t.Skip("the tool would inherit that the signal is ignored, as under nohup")
-			}
 			p := r.start(fmt.Sprint("receive q --count ", tt.lines))
 			first := make([]byte, min(tt.size*200, 300_000)) // enough lines for the prefetch to grow
 			_, err := io.ReadFull(p.out, first)
