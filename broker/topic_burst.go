@@ -13,21 +13,22 @@ import (
 
 // A burst ends at the first of these limits.
 const (
-	maxBurst     = 32                     // messages
-	maxBurstTime = 250 * time.Millisecond // since its first message was matched
-	burstsIn     = 16                     // its copies take this part of the smallest memory quota
+	maxBurst     = 32                     // the messages in a burst
+	maxBurstTime = 250 * time.Millisecond // the time since a burst's first message was matched
+	burstsIn     = 16                     // a burst's copies may take the smallest memory quota divided by this
 )
 
-// soonExpiry is far longer than a burst, because the last publish may take long.
+// A subscription does not wait for a burst if one of its messages expires within soonExpiry. That is
+// far longer than a burst, because the last publish may take long.
 const soonExpiry = 10 * time.Second
 
 // A burst is the series of messages that one job publishes.
 type burst struct {
-	began     time.Time
-	published int
-	continues bool    // the latest message has many copies, and the next may follow it
-	bytes     int64   // of all copies, as quotas count them
-	held      []*node // the subscriptions that have waited for the burst's end
+	began     time.Time // when the first message was matched
+	published int       // the number of messages so far
+	continues bool      // the topic's next waiting message may join the burst
+	bytes     int64     // the size of all copies so far, as quotas count it
+	held      []*node   // the subscriptions that have waited for the burst's end
 }
 
 // publishBurst publishes the topic's oldest waiting message, and further ones while subscriptions wait for them.

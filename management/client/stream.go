@@ -13,9 +13,9 @@ import (
 // AMQP on it, starting with the open frame.
 type Stream struct {
 	net.Conn
-	Hostname   string         // for the open frame
-	Properties amqp.Raw       // for the open frame
-	Tokens     *bearer.Source // of renewed tokens; nil if the token cannot change
+	Hostname   string         // the hostname that the open frame should state
+	Properties amqp.Raw       // the connection properties that the open frame should state
+	Tokens     *bearer.Source // the source of renewed tokens; nil if the token cannot change
 }
 
 // DialStream connects and logs in as [Dial] does, but sends no frames.

@@ -14,8 +14,8 @@ import (
 // the run's own, whether the run or a template has created it.
 type freshAddress struct {
 	name      string
-	home      agent
-	receivers *agent // of --receiver-bus, or nil
+	home      agent  // the agent that creates and deletes the queue
+	receivers *agent // the agent of the router at --receiver-bus, or nil
 
 	stores    load.Stores
 	isCreated bool // the run has asked for the queue, and was not refused

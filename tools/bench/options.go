@@ -16,7 +16,7 @@ import (
 type Options struct {
 	Address     string // the user's own address, or "" for a fresh one
 	AllowShared bool
-	Prefix      string // of a fresh address
+	Prefix      string // the start of a fresh address's name
 	Queue       bool
 	ReceiverBus string
 

@@ -30,7 +30,7 @@ type report struct {
 	Latency           latencies `json:"latencyMicroseconds"`
 
 	Sent      int64  `json:"sent"`
-	Unsent    int64  `json:"unsent"` // were due at --rate
+	Unsent    int64  `json:"unsent"` // messages that were due at --rate, and were never sent
 	Accepted  int64  `json:"accepted"`
 	Rejected  int64  `json:"rejected"`
 	Released  int64  `json:"released"`
@@ -40,7 +40,7 @@ type report struct {
 
 	Received int64 `json:"received"`
 	Lost     int64 `json:"lost"`
-	InFlight int64 `json:"inFlight"` // have not arrived, but are not known to be lost
+	InFlight int64 `json:"inFlight"` // messages that have not arrived, but are not known to be lost
 	Repeated int64 `json:"repeated"`
 	Foreign  int64 `json:"foreign"`
 
@@ -167,9 +167,9 @@ func escape(err error) string { return safetext.EscapeLines(safetext.Redact(err.
 // A progressLine shows the counts of a run in one line of a terminal.
 type progressLine struct {
 	out   io.Writer
-	width int // of the longest text so far
-	sent  int64
-	at    time.Duration
+	width int           // the length of the longest text so far
+	sent  int64         // the number of sent messages at the previous update
+	at    time.Duration // the time of the previous update
 }
 
 func (l *progressLine) update(c load.Counts, at time.Duration) {

@@ -31,11 +31,11 @@ type Config struct {
 	Durable    bool
 	Presettled bool
 
-	Count    int64         // messages of all senders; 0 = no limit
+	Count    int64         // the number of messages that all senders send together; 0 = no limit
 	Duration time.Duration // how long to send; 0 = no limit
 	Rate     float64       // messages per second of all senders; 0 = as fast as credit allows
-	InFlight int           // most messages of a sender without an outcome, or with Request a reply; 0 = maxInFlight
-	Credit   int           // of a receiver
+	InFlight int           // the most messages for which a sender awaits an outcome, or with Request a reply; 0 = maxInFlight
+	Credit   int           // the link credit of each receiver
 
 	Request bool // receivers answer each message, and only the reply counts as its arrival
 	Fanout  bool // every receiver gets every message
@@ -44,8 +44,8 @@ type Config struct {
 	// such a message, and the run fails.
 	TakeForeign bool
 
-	Patience time.Duration // limit for each step of Start, and for a time in which nothing moves
-	Linger   time.Duration // replaces Patience once all messages are sent; 0 = Patience
+	Patience time.Duration // the timeout for each step of Start, and for a run without progress
+	Linger   time.Duration // the timeout for a run without progress once all messages are sent; 0 = Patience
 
 	// AskForQueue gives the links at Address the capability "queue", which a topic leaves out of its answer.
 	AskForQueue bool
@@ -61,13 +61,13 @@ type Config struct {
 // Stores says which links at the address of a run are attached to a queue or topic.
 type Stores struct {
 	AtSenders, AtReceivers atomic.Bool
-	HasTopic               atomic.Bool // without Config.AskForQueue, only receivers notice a topic
+	HasTopic               atomic.Bool // a link is attached to a topic; senders notice that only with Config.AskForQueue
 }
 
 // Lab has the settings that only the project's own benchmarks need. Any function may be nil.
 type Lab struct {
-	Source func(receiver int) amqp.Source // replaces Config.Address
-	Target func(sender int) amqp.Target
+	Source func(receiver int) amqp.Source // returns a receiver's source, in place of Config.Address
+	Target func(sender int) amqp.Target   // returns a sender's target, in place of Config.Address
 
 	Sections func(sender int) amqp.Message    // returns a sender's message without a body
 	Vary     func(encoded []byte, seq uint64) // changes each stamped message before it is sent

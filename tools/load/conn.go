@@ -17,7 +17,7 @@ import (
 // each direction. One goroutine reads, and another sends what the reader leaves to it.
 type conn struct {
 	run     *Run
-	role    string // for errors, such as "sender 2"
+	role    string // the name of the connection in errors, such as "sender-2"
 	stream  *client.Stream
 	wake    chan struct{} // holds one token when there may be something to send
 	changed chan struct{} // holds one token when a condition of await may have changed
@@ -29,7 +29,7 @@ type conn struct {
 	// can then write it without a risk of blocking, which saves a switch of goroutines.
 	readerWrites bool
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	engine  *amqp.Conn
 	session *amqp.Session
 	out     outLink

@@ -9,8 +9,8 @@ import (
 // A ledger is the set of one sender's sequence numbers that are accounted for. It stores only the
 // pages that still lack a number, so its size depends on the gaps and not on the messages.
 type ledger struct {
-	pages uint64           // pages started so far; those that are not in open are full
-	open  map[uint64]*page // by page number
+	pages uint64           // the number of pages started so far; those that are not in open are full
+	open  map[uint64]*page // the pages that still lack a number, by page number
 	last  *page            // the page that was used last, or nil
 }
 

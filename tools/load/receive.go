@@ -10,16 +10,16 @@ type inLink struct {
 	address    string // the peer's source address
 	subscribed bool   // the source is a durable subscription
 	book       int    // the index of the link's ledgers
-	answers    bool   // the messages are requests
+	answers    bool   // the arriving messages are requests, which need replies
 
 	// Owned by the reader.
-	stamp      stamp // of the arriving message
+	stamp      stamp // the stamp of the arriving message, if stamped is set
 	stamped    bool
 	head       []byte  // the start of the arriving message, if its first frame has no stamp
-	deliveries int     // that have ended since the last settleArrivals
-	foreign    int     // how many of them the run has not sent
-	arrived    []stamp // the others, unless they were aborted
-	accept     []span  // their unsettled delivery-ids
+	deliveries int     // the number of deliveries that have ended since the last settleArrivals
+	foreign    int     // the number of those deliveries that the run has not sent
+	arrived    []stamp // the stamps of the run's own deliveries among them, except aborted ones
+	accept     []span  // the ids of the unsettled deliveries that settleArrivals will accept
 }
 
 type span struct{ first, last amqp.Serial }

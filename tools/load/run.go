@@ -25,21 +25,21 @@ var (
 type Run struct {
 	config Config
 	id     uint32
-	epoch  time.Time // of the run's clock
-	limit  int64     // messages to send
+	epoch  time.Time // the time from which the run's clock counts
+	limit  int64     // the number of messages to send
 	tally  *tally
-	failed context.Context // its cause is the run's first failure
+	failed context.Context // ends at the run's first failure, which is its cause
 	fail   context.CancelCauseFunc
 	pacer  sync.WaitGroup
 
-	permitted atomic.Int64 // see pace.go
+	permitted atomic.Int64 // the number of messages that may have been sent so far; see pace.go
 	stopped   atomic.Bool
 	sentUntil atomic.Int64 // the time of StopSending or of the end of Wait, whichever came first
 
 	// Set by Start, before the first message is permitted.
 	senders, receivers []*conn
 	began              time.Duration
-	replyHeads         [][]byte // by sender: the sections of a reply before its body
+	replyHeads         [][]byte // the sections of a reply before its body, by sender
 	replyBody          []byte
 
 	cut time.Duration // when Wait ended a run that was still moving, or 0

@@ -14,16 +14,16 @@ type outLink struct {
 	attached bool
 	sender   int // the sender's index; -1 for a link of replies
 
-	message   []byte // encoded; it ends with the body, which is stamped for each delivery
+	message   []byte // the encoded message; it ends with the body, which is stamped for each delivery
 	delivery  amqp.OutDelivery
 	rest      []byte                        // the unsent part of the message
 	started   bool                          // a frame of the delivery has been sent
-	next      uint64                        // deliveries started; the link is alone in its session, so this is also the next delivery-id
+	next      uint64                        // the number of deliveries started; the link is alone in its session, so this is also the next delivery-id
 	unsettled amqp.Unsettled[time.Duration] // when each message was due
-	answered  uint64                        // requests with a reply or a refusal
-	settling  []stamp                       // reused for each disposition
+	answered  uint64                        // the number of requests that have got a reply or a refusal
+	settling  []stamp                       // a buffer for the messages that one disposition settles
 
-	requests []stamp // that wait for their replies to be sent; bounded by the senders' InFlight
+	requests []stamp // the requests that wait for their replies to be sent; bounded by the senders' InFlight
 }
 
 // encodeMessage returns m with a body of random bytes, which a compressed connection cannot shrink.

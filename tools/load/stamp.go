@@ -14,7 +14,7 @@ const MinSize = 24
 type stamp struct {
 	run, sender uint32
 	seq         uint64        // counts the sender's messages from 0
-	due         time.Duration // on the run's clock
+	due         time.Duration // the time from which latency counts, on the run's clock
 }
 
 func (s stamp) put(body []byte) {

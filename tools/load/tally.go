@@ -33,8 +33,8 @@ type Result struct {
 	// Elapsed lasts until the last event, or until the end of a run that was cut short. With
 	// Config.Duration, it includes all the time in which the senders had messages to send.
 	Elapsed      time.Duration
-	LongestPause time.Duration // between two arrivals
-	Latency      Latency       // until the arrival, or without receivers until the outcome accepted
+	LongestPause time.Duration // the longest time between two arrivals
+	Latency      Latency       // the time until a message's arrival, or without receivers until its outcome accepted
 }
 
 // Latency has percentiles, which are at most 1% too high, and the exact maximum.
@@ -46,12 +46,12 @@ type tally struct {
 	config   *Config
 	complete chan struct{} // closed when every message is accounted for
 
-	mu                     sync.Mutex // guards the rest
+	mu                     sync.Mutex // guards the fields below
 	counts                 Counts
-	sentBy                 []uint64   // by sender
-	books                  [][]ledger // by copy of a message, and then by sender
-	accounted              int64      // numbers in all ledgers
-	openPages              int        // of all ledgers
+	sentBy                 []uint64   // the number of messages that each sender has sent
+	books                  [][]ledger // the ledgers, by copy of a message and then by sender
+	accounted              int64      // the count of sequence numbers in all ledgers
+	openPages              int        // the number of incomplete pages in all ledgers
 	stopped, isComplete    bool
 	rejection              string
 	latency                histogram

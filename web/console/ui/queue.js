@@ -90,7 +90,7 @@ export function QueuePage({ queue, store, at, go }) {
         <${Facts} of=${statisticsOf(queue, network, settings)} />
         ${settings && html`<h3>Limits and settings</h3>
           <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />
-          <${Gauge} label="Size" value=${queue.octets} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${byteSize} />
+          <${Gauge} label="Size" value=${queue.bytes} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${byteSize} />
           <${Facts} of=${settingsOf(queue, settings, network)} />`}
         ${error && html`<${Verdict} state="bad">Cannot read the queue's settings: ${error}<//>`}
         ${session.mayChange && html`<${QueueActions} queue=${queue} network=${network} selector=${selector} changed=${() => setChanges((n) => n + 1)} go=${go} />`}

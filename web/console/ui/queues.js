@@ -21,7 +21,7 @@ const COLUMNS = [
   numberColumn("Ready", readyOf),
   numberColumn("Unsettled", (q) => q.unsettled),
   numberColumn("Total", (q) => q.messages),
-  numberColumn("Size", (q) => q.octets, byteSize),
+  numberColumn("Size", (q) => q.bytes, byteSize),
   numberColumn("Consumers", (q) => q.consumers),
   rateColumn("In/s", (q) => q.rateIn),
   rateColumn("Out/s", (q) => q.rateOut),
