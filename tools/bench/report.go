@@ -62,7 +62,7 @@ func newReport(c load.Config, r load.Result, ended error) *report {
 	p := &report{
 		Status: "complete", Address: c.Address, Size: c.Size, Senders: c.Senders, Receivers: c.Receivers, Seconds: r.Elapsed.Seconds(),
 		Latency: latencies{micros(l.P50), micros(l.P90), micros(l.P99), micros(l.P999), micros(l.Max)},
-		Sent:    r.Sent, Unsent: r.Unsent, Accepted: r.Accepted, Rejected: r.Rejected, Released: r.Released, Modified: r.Modified, Unsettled: r.Unsettled, Rejection: r.Rejection,
+		Sent:    r.Sent, Unsent: r.Unsent, Accepted: r.Accepted, Rejected: r.Rejected, Released: r.Released, Modified: r.Modified, Unsettled: r.Unsettled, Rejection: safetext.Redact(r.Rejection),
 		Received: r.Received, InFlight: r.Missing, Repeated: r.Repeated, Foreign: r.Foreign, config: c,
 	}
 	// A router that hangs, or still owes outcomes, may yet deliver the missing messages.
@@ -112,7 +112,7 @@ func (p *report) writeJSON(out io.Writer) error {
 func (p *report) writeText(out io.Writer) error {
 	var b strings.Builder
 	row := func(title, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s%s\n", title, fmt.Sprintf(format, args...))
+		fmt.Fprintf(&b, "%-10s%s\n", title, safetext.Escape(fmt.Sprintf(format, args...))) // a peer's text must not add rows
 	}
 	unit, until := "messages", "arrival"
 	if p.config.Request {

@@ -5,11 +5,11 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
 	"net"
-	"net/netip"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -47,23 +47,27 @@ func holdIdle(at, address string) {
 	}
 	conns := make([]net.Conn, *idle)
 	r := bufio.NewReaderSize(nil, 1<<16) // shared: each connection's replies are read before the next one starts
+	to, err := net.ResolveTCPAddr("tcp4", at)
+	check(err)
+	limit := time.AfterFunc(*deadline, func() { log.Fatalf("the links were not attached within %v", *deadline) })
 	runtime.GC()
 	debug.SetGCPercent(-1)
 	t0 := time.Now()
 	for i := range conns {
-		c := dialIdle(at, r)
+		c := dialIdle(to, r)
 		write(c, amqp.HeaderAMQP[:])
 		_, err := r.Discard(len(amqp.HeaderAMQP))
 		check(err)
 		write(c, scripts[i].open)
-		expect(r, amqp.CodeBegin)
+		check(expect(r, amqp.CodeBegin))
 		write(c, scripts[i].attach)
 		for range *links {
-			expect(r, amqp.CodeAttach)
+			check(expect(r, amqp.CodeAttach))
 		}
 		conns[i] = c
 	}
 	el := time.Since(t0)
+	limit.Stop()
 	json.NewEncoder(os.Stdout).Encode(map[string]any{"connections": *idle, "links": *idle * *links,
 		"seconds": el.Seconds(), "links_per_s": float64(*idle**links) / el.Seconds()})
 	for end := time.Now().Add(*hold); time.Now().Before(end); time.Sleep(min(time.Until(end), 2*time.Second)) {
@@ -78,38 +82,51 @@ func write(c net.Conn, b []byte) {
 	check(err)
 }
 
-// expect reads frames until one has the wanted performative. The program fails at a detach, end or close.
-func expect(r *bufio.Reader, want uint64) {
+// expect reads frames until one has the wanted performative. It fails at a detach, end or close,
+// and at an attach without a source, which refuses the link (AMQP 1.0 part 2 §2.6.3).
+func expect(r *bufio.Reader, want uint64) error {
 	for {
 		size, err := r.Peek(4)
-		check(err)
+		if err != nil {
+			return err
+		}
 		frame, err := r.Peek(int(binary.BigEndian.Uint32(size)))
-		check(err)
-		code, _ := amqp.StateCode(frame[4*int(frame[4]):]) // returns the descriptor of any described value
+		if err != nil {
+			return err
+		}
+		body := frame[4*int(frame[4]):]
+		code, _ := amqp.PerformativeCode(body)
 		if code == amqp.CodeDetach || code == amqp.CodeEnd || code == amqp.CodeClose {
-			log.Fatalf("the peer sent %q instead of the performative %#x", frame, want)
+			return fmt.Errorf("the peer sent %q instead of the performative %#x", frame, want)
+		}
+		if code == amqp.CodeAttach {
+			p, _, _ := amqp.DecodePerformative(body)
+			if a, ok := p.(*amqp.Attach); !ok || a.Source == nil {
+				return errors.New("the peer has refused a link")
+			}
 		}
 		r.Discard(len(frame))
 		if code == want {
-			return
+			return nil
 		}
 	}
 }
 
 // dialIdle connects, reusing the read buffer r.
-func dialIdle(at string, r *bufio.Reader) net.Conn {
+func dialIdle(to *net.TCPAddr, r *bufio.Reader) net.Conn {
 	if *useTLS {
-		nc, err := net.Dial("tcp", at)
+		nc, err := net.DialTCP("tcp", nil, to)
 		check(err)
 		c := tls.Client(nc, &tls.Config{InsecureSkipVerify: true})
 		r.Reset(c)
 		return c
 	}
-	to := netip.MustParseAddrPort(at)
+	peer := &syscall.SockaddrInet4{Port: to.Port}
+	copy(peer.Addr[:], to.IP.To4())
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
 	check(err)
 	check(syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1))
-	check(syscall.Connect(fd, &syscall.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}))
+	check(syscall.Connect(fd, peer))
 	c := blocking{fd: fd}
 	r.Reset(c)
 	return c
@@ -123,7 +140,13 @@ type blocking struct {
 
 func (b blocking) Read(p []byte) (int, error) { return b.call(syscall.SYS_READ, p) }
 
-func (b blocking) Write(p []byte) (int, error) { return b.call(syscall.SYS_WRITE, p) }
+// Write continues after a partial write, which a signal of the runtime can cause.
+func (b blocking) Write(p []byte) (written int, err error) {
+	for n := 0; written < len(p) && err == nil; written += n {
+		n, err = b.call(syscall.SYS_WRITE, p[written:])
+	}
+	return written, err
+}
 
 // call makes a raw system call without notifying the runtime, which would otherwise hand the work to other threads.
 func (b blocking) call(what uintptr, p []byte) (int, error) {

@@ -21,6 +21,7 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"os"
 	"time"
@@ -66,11 +67,10 @@ func check(err error) {
 func main() {
 	log.SetFlags(0)
 	flag.Parse()
+	check(checkUsage(flag.Args()))
 	from, address := flag.Arg(0), flag.Arg(1)
 	to := cmp.Or(*recvAt, from)
 	switch {
-	case *size < load.MinSize:
-		log.Fatalf("-size must be at least %d", load.MinSize)
 	case *idle > 0:
 		holdIdle(from, address)
 	case *steady:
@@ -80,6 +80,25 @@ func main() {
 	default:
 		measure(configure(from, to, address))
 	}
+}
+
+// checkUsage refuses a command line that would measure something else than it says.
+func checkUsage(args []string) error {
+	switch {
+	case len(args) > 2 || (len(args) < 2 && !*direct):
+		return errors.New("usage: amqpload [flags] HOST:PORT ADDRESS; the flags must come first")
+	case *size < load.MinSize:
+		return fmt.Errorf("-size must be at least %d", load.MinSize)
+	case min(*senders, *receivers, *count, *unsettled, *idle, *links) < 0 || *rate < 0:
+		return errors.New("-senders, -receivers, -count, -unsettled, -idle, -links and -rate must not be negative")
+	case *credit < 1:
+		return errors.New("-credit must be at least 1")
+	case *idle > 0 && (*useWS || *useSASL):
+		return errors.New("-idle supports neither -ws nor -sasl")
+	case *readings && !*steady:
+		return errors.New("-readings needs -steady, because a reading has no stamp by which a run could count it")
+	}
+	return nil
 }
 
 // configure returns the run that the flags describe.
