@@ -17,7 +17,7 @@ import (
 // each direction. One goroutine reads, and another sends what the reader leaves to it.
 type conn struct {
 	run     *Run
-	role    string // for errors, such as "sender 2"
+	role    string // the name of the connection in errors, such as "sender-2"
 	stream  *client.Stream
 	wake    chan struct{} // holds one token when there may be something to send
 	changed chan struct{} // holds one token when a condition of await may have changed
@@ -29,7 +29,7 @@ type conn struct {
 	// can then write it without a risk of blocking, which saves a switch of goroutines.
 	readerWrites bool
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	engine  *amqp.Conn
 	session *amqp.Session
 	out     outLink
@@ -265,15 +265,14 @@ func (h handler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 }
 
 // noteStore records whether the answer to an attach shows a queue or topic at the run's address.
-// Only the termini of a broker have the expiry policy link-detach, which the run never asks for.
 func (c *conn) noteStore(l *amqp.Link, a *amqp.Attach) {
 	config, isTopic := &c.run.config, false
 	switch {
-	case config.Stores == nil:
-	case l == c.out.link && c.out.sender >= 0 && a.Target != nil && a.Target.ExpiryPolicy == amqp.ExpiryLinkDetach:
+	case config.Stores == nil || !client.ShowsStore(a):
+	case l == c.out.link && c.out.sender >= 0 && a.Target != nil:
 		config.Stores.AtSenders.Store(true)
 		isTopic = config.AskForQueue && !a.Target.Capabilities.HasSymbol(capabilityQueue)
-	case l == c.in.link && a.Source != nil && !a.Source.Dynamic && a.Source.ExpiryPolicy == amqp.ExpiryLinkDetach:
+	case l == c.in.link && a.Source != nil && !a.Source.Dynamic:
 		config.Stores.AtReceivers.Store(true)
 		isTopic = a.Source.DistributionMode == "copy"
 	}
