@@ -87,10 +87,8 @@ def deep_queue(host: peers.Host, program: Path, count: int) -> Iterator[tuple[st
 
 def many_queues(host: peers.Host, program: Path, count: int) -> Iterator[tuple[str, Result]]:
     web = peers.free_port()
-    sections: list[peers.Section] = [
-        ("listener", {"host": "127.0.0.1", "port": web, "http": "yes"}),
-        *(("queue", {"name": f"q{i}"}) for i in range(count)),
-    ]
+    sections: list[peers.Section] = [("queue", {"name": f"q{i}"}) for i in range(count)]
+    sections.append(("listener", {"host": "127.0.0.1", "port": web, "http": "yes"}))
     router = Router.start(host, program, sections)
     router.load("-count", 1, f"q{count - 1}")()  # waits until the queues are in service
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
