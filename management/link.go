@@ -50,8 +50,8 @@ func blockedReason(b *router.Blocked) any {
 	if b.Connection != 0 {
 		reason = append(reason, amqp.MapEntry{Key: "connection", Value: strconv.FormatUint(b.Connection, 10)})
 	}
-	if b.Moving {
-		reason = append(reason, amqp.MapEntry{Key: "moving", Value: true})
+	if b.Slow {
+		reason = append(reason, amqp.MapEntry{Key: "slow", Value: true})
 	}
 	return appendIfSet(appendIfSet(reason, "router", b.Router), "user", b.User)
 }
@@ -66,7 +66,7 @@ func hideForeignBlocker(value any, space string) any {
 	at, _ := m.Get("router")
 	b := router.Blocked{Code: scalarText(code)}
 	b.Router, _ = at.(string)
-	_, b.Moving = m.Get("moving")
+	_, b.Slow = m.Get("slow")
 	return blockedReason(b.Anonymous())
 }
 

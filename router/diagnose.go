@@ -50,8 +50,8 @@ type Blocked struct {
 	// User is the peer that Text names, in the form of queuelink.User; "" = none. Only the peer's own
 	// tenant and the operators may read such a text.
 	User string
-	// Moving says that the link is slow and not stuck: it has settled a message within stuckLimit.
-	Moving bool
+	// Slow says that the link does not count as stuck: within stuckLimit, it has settled a message or begun to wait.
+	Slow bool
 }
 
 // Anonymous returns b without the identity of the peer, for a tenant to whom that is foreign.
@@ -60,7 +60,7 @@ func (b *Blocked) Anonymous() *Blocked {
 	if b.Code == BlockedRefused {
 		text = "A client outside your address space was refused"
 	}
-	return &Blocked{Code: b.Code, Text: text, Router: b.Router, Moving: b.Moving}
+	return &Blocked{Code: b.Code, Text: text, Router: b.Router, Slow: b.Slow}
 }
 
 // minBlockedTime is how long a link must be without credit to count as blocked rather than busy.
@@ -192,16 +192,30 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	return q.withProgress(b, &in.link)
 }
 
-// withProgress returns a copy of the reason b for the link l, in which Moving is set. It returns b
+// withProgress returns a copy of the reason b for the link l, in which Slow is set. It returns b
 // itself if that is not about a wait for credit or settlement.
 func (q *diagnosis) withProgress(b *Blocked, l *link) *Blocked {
 	if b == nil || !slices.Contains([]string{codeNoCredit, codeUnsettled, codeNotReading, codeDraining}, b.Code) {
 		return b
 	}
 	defer l.conn.lock().unlock()
-	judged := *b
-	judged.Moving = l.counts.rate.isMoving(uint32(l.conn.r.now() / 1e9))
+	judged, now := *b, l.conn.r.now()
+	judged.Slow = l.counts.rate.isMoving(uint32(now/1e9)) || time.Duration(now-l.waitingSince()) < stuckLimit
 	return &judged
+}
+
+// waitingSince returns when the link's oldest unsettled or queued message arrived. Without one, it
+// returns when the link lost its credit. The link's connection must be locked.
+func (l *link) waitingSince() int64 {
+	switch in, out := l.in, l.out; {
+	case in != nil && in.first != nil:
+		return int64(in.first.arrivedAt) * 1e9
+	case out != nil && out.first != nil:
+		return int64(out.sess.out.Get(out.first.id).d.arrivedAt) * 1e9
+	case out != nil && out.queue.n > 0:
+		return int64(out.queue.at(0).arrivedAt) * 1e9
+	}
+	return l.noCreditSince
 }
 
 // senderObstacle is diagnoseSender without the sender's progress.

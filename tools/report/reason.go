@@ -26,7 +26,8 @@ type reason struct {
 	next      step         // replaces the suggestion for the code
 	relay     bool         // the connection leads to another router, which knows the real cause
 	keepOpen  bool         // closing the connection would affect other clients, or would not help
-	isMoving  bool         // the link still settles messages, so it is slow and not stuck
+	isSlow    bool         // the link has not waited without progress for long enough to count as stuck
+	isPartial bool         // some router did not answer, so the cause may be out of sight
 	mayBeOver bool         // the reason is a listed problem that may have ended; see useAsRecent
 }
 
@@ -83,7 +84,7 @@ func (r reason) nextStep() step {
 	}
 	switch r.code {
 	case codeUnsettled, codeNoCredit, codeNotReading, codeDraining:
-		if r.connection == "" || r.keepOpen || r.isMoving {
+		if r.connection == "" || r.keepOpen || r.isSlow {
 			return r.option.qdstat("--clients")
 		}
 		return step{r.option.command("qdmanage", "update", "--type", "connection").Option("--id", r.connection).Words("adminStatus=deleted"),
@@ -146,8 +147,8 @@ func (s *routerState) parseReason(m client.Map) (reason, bool) {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
 	}
-	if _, why.isMoving = m.Get("moving"); why.isMoving {
-		why.severity, why.hint = severityWarning, "Messages have been settled in the last 30 s, so it may only be slow."
+	if _, why.isSlow = m.Get("slow"); why.isSlow {
+		why.severity, why.hint = severityWarning, "It may only be slow, and counts as stuck after 30 s without a settlement."
 	}
 	if why.code == codeRateLimit || why.code == codeSaturated { // --doctor reports the user or the connection instead of each address
 		why.severity, why.relay = severityNormal, false

@@ -36,8 +36,8 @@ var hidingRules = []hidingRule{
 		return isDelay && (r.connection == "" || r.relay)
 	}},
 	// Messages queue up on the whole path to a slow consumer, and some links of that path may not move for long.
-	{cause: func(r reason) bool { return r.isMoving && r.connection != "" && !r.relay },
-		symptom: func(r reason) bool { return isStall(r) && (r.connection == "" || r.relay) }},
+	{cause: func(r reason) bool { return r.isSlow && r.connection != "" && !r.relay },
+		symptom: func(r reason) bool { return isStall(r) && (r.connection == "" || r.relay) && !r.isPartial }},
 	// A broker's finding replaces the vaguer reason that a router gives for the same.
 	{cause: ofKind(problem.NoConsumer), symptom: func(r reason) bool { return r.kind == "" && r.reporter != nil && r.awaitsConsumer() }},
 	{cause: ofKind(problem.ConsumerBlocks), symptom: isStall, sameClient: true},

@@ -26,6 +26,8 @@ func TestSlowConsumerIsNotBlocked(t *testing.T) {
 					sender.Send(Text("job"))
 				}
 			}
+			time.Sleep(20 * time.Second)
+			t.ExpectReport(from, "doctor", "warn +Address jobs: Consumer .* may only be slow", "FAIL|adminStatus")
 			for range 8 {
 				time.Sleep(5 * time.Second)
 				Accept(consumer.Fetch("job"))
