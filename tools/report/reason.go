@@ -84,7 +84,7 @@ func (r reason) nextStep() step {
 	}
 	switch r.code {
 	case codeUnsettled, codeNoCredit, codeNotReading, codeDraining:
-		if r.connection == "" || r.keepOpen || r.isSlow {
+		if r.connection == "" || r.keepOpen {
 			return r.option.qdstat("--clients")
 		}
 		return step{r.option.command("qdmanage", "update", "--type", "connection").Option("--id", r.connection).Words("adminStatus=deleted"),

@@ -27,12 +27,12 @@ func TestSlowConsumerIsNotBlocked(t *testing.T) {
 				}
 			}
 			time.Sleep(20 * time.Second)
-			t.ExpectReport(from, "doctor", "warn +Address jobs: Consumer .* may only be slow", "FAIL|adminStatus")
+			t.ExpectReport(from, "doctor", "warn +Address jobs: Consumer .* may only be slow", "FAIL")
 			for range 8 {
 				time.Sleep(5 * time.Second)
 				Accept(consumer.Fetch("job"))
 			}
-			t.ExpectReport(from, "doctor", "warn +Address jobs: Consumer .* may only be slow", "FAIL|adminStatus")
+			t.ExpectReport(from, "doctor", "warn +Address jobs: Consumer .* may only be slow", "FAIL")
 			time.Sleep(31 * time.Second)
 			t.ExpectReport(from, "doctor", "FAIL +Address jobs is blocked: Consumer", "may only be slow")
 		})
