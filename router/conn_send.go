@@ -190,7 +190,7 @@ func (c *Conn) tryWrite(sink deflate.Sink, p []byte) (buf []byte, n int, err err
 // refill encodes waiting transfers into the output space that a write has freed. written is the
 // size of the write, and waited is how long it blocked.
 func (lc *lockedConn) refill(written int, waited time.Duration, b *batch) {
-	lc.output.written = lc.output.taken
+	lc.output.written, lc.writingBytes = lc.output.taken, 0
 	if lc.fair != nil {
 		written = lc.wireSize(written)
 		lc.fair.batch.Wrote(written+lc.omitted, waited) // the batch limits the frames before they are shortened

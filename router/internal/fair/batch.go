@@ -14,7 +14,9 @@ const batchTime = 2 * time.Millisecond
 // A Batch limits how many bytes a connection encodes ahead of its socket. No later message can
 // overtake encoded bytes, so the limit adapts to the network's speed.
 type Batch struct {
-	size   int
+	// extra is how many bytes more than minBatch the network takes in batchTime. It is negative on a
+	// slow link, so that a write that happens to fit into the socket does not raise the limit.
+	extra  int
 	used   bool // the latest write has filled at least half of the batch; cleared by Age
 	usedAt int64
 }
@@ -29,12 +31,12 @@ func (b *Batch) Age(now int64) {
 	case b.used:
 		b.used, b.usedAt = false, now
 	case now-b.usedAt > batchLifetime:
-		b.size = 0
+		b.extra = min(b.extra, 0)
 	}
 }
 
 // Size returns the current limit, in bytes.
-func (b *Batch) Size() int { return max(b.size, minBatch) }
+func (b *Batch) Size() int { return minBatch + max(b.extra, 0) }
 
 // Wrote adapts the size limit to a finished write. The limit shrinks if the write has waited long
 // for the socket, and otherwise grows by an eighth if the write has used at least half of it. Even a slow link's
@@ -43,8 +45,8 @@ func (b *Batch) Wrote(bytes int, waited time.Duration) {
 	b.used = 2*bytes >= b.Size()
 	switch {
 	case waited > batchTime:
-		b.size = min(b.size, int(time.Duration(bytes)*batchTime/waited))
+		b.extra = min(b.extra, int(time.Duration(bytes)*batchTime/waited)-minBatch)
 	case b.used:
-		b.size = min(b.Size()+b.Size()/8, maxBatch)
+		b.extra = min(b.extra+b.Size()/8, maxBatch-minBatch)
 	}
 }

@@ -135,6 +135,7 @@ func TestBatchFollowsTheNetwork(t *testing.T) {
 	}{
 		{100, 0, minBatch}, {minBatch, 0, 4608}, {4608, time.Millisecond, 5184}, {100, 0, 5184},
 		{10_000, 4 * time.Millisecond, 5000}, {16 << 10, time.Second, minBatch},
+		{minBatch, 0, minBatch}, // on a slow link, one write may fit into the space that a packet has freed
 	} {
 		b.Wrote(step.bytes, step.waited)
 		if b.Size() != step.want {
