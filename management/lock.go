@@ -108,8 +108,8 @@ func (a *Agent) dispatch(p *pendingRequest) {
 	a.parked = append(a.parked, p)
 }
 
-// answerParked answers or forwards one parked request, and releases a.changing, which the caller has taken. Users take turns. It reports false if all
-// clients wait for next hops.
+// answerParked answers or forwards one parked request, and releases a.changing, which the caller has taken. Users take turns, and so do
+// the clients of a user. It reports false if all clients wait for next hops.
 func (a *Agent) answerParked() bool {
 	waiting := map[clientKey]bool{}
 	i := slices.IndexFunc(a.parked, func(p *pendingRequest) bool {
@@ -122,15 +122,8 @@ func (a *Agent) answerParked() bool {
 	}
 	p := a.parked[i]
 	a.parked = slices.Delete(a.parked, i, i+1)
-	var later []*pendingRequest
-	others := slices.DeleteFunc(a.parked, func(o *pendingRequest) bool {
-		same := o.turnKey() == p.turnKey()
-		if same {
-			later = append(later, o)
-		}
-		return same
-	})
-	a.parked = append(others, later...)
+	a.moveParkedBack(func(o *pendingRequest) bool { return o.client() == p.client() })
+	a.moveParkedBack(func(o *pendingRequest) bool { return o.turnKey() == p.turnKey() })
 	if a.passOn(p) { // the requests before it may have changed where it belongs
 		<-a.changing
 	} else if p.refusal == nil && p.proposesShared() {
@@ -140,6 +133,19 @@ func (a *Agent) answerParked() bool {
 		a.answer(p, func() { <-a.changing })
 	}
 	return true
+}
+
+// moveParkedBack moves the selected parked requests behind the others, and keeps their order.
+func (a *Agent) moveParkedBack(selects func(*pendingRequest) bool) {
+	var later []*pendingRequest
+	others := slices.DeleteFunc(a.parked, func(p *pendingRequest) bool {
+		isSelected := selects(p)
+		if isSelected {
+			later = append(later, p)
+		}
+		return isSelected
+	})
+	a.parked = append(others, later...)
 }
 
 // A watchedMutex is a mutex that records when it was locked, for the liveness check. It is a channel, because its holder may wait for

@@ -38,14 +38,23 @@ type Reply struct {
 // refusal by the agent is a Reply with an error status.
 type Call func(ctx context.Context, r Request) (Reply, error)
 
-// An Agent is a management agent that is reached through a Call.
+// A Pending waits for the result of a request that has been sent. It may be called once. If ctx has
+// ended, it still returns a result that has already arrived.
+type Pending[T any] func(ctx context.Context) (T, error)
+
+// An Agent is a management agent that is reached through a connection or a Call.
 type Agent struct {
-	call   Call
-	detach func() // nil unless the agent is from Conn.Open
+	start  func(context.Context, Request) (Pending[Reply], error) // after an error, the request has not been sent
+	detach func()                                                 // nil unless the agent is from Conn.Open
 }
 
 // NewAgent returns the agent behind call.
-func NewAgent(call Call) *Agent { return &Agent{call: call} }
+func NewAgent(call Call) *Agent {
+	return &Agent{start: func(ctx context.Context, r Request) (Pending[Reply], error) {
+		reply, err := call(ctx, r)
+		return func(context.Context) (Reply, error) { return reply, err }, nil
+	}}
+}
 
 // Close detaches the links of an agent that Conn.Open has returned. Without it, they end with the connection.
 func (a *Agent) Close() {
@@ -59,10 +68,10 @@ func (a *Agent) At(router string) *Agent { return a.With("router", router) }
 
 // With returns the agent that adds an application property to each request, and sends it through a.
 func (a *Agent) With(property string, value any) *Agent {
-	return NewAgent(func(ctx context.Context, r Request) (Reply, error) {
+	return &Agent{start: func(ctx context.Context, r Request) (Pending[Reply], error) {
 		r.Properties = slices.Clone(r.Properties).With(property, value)
-		return a.call(ctx, r)
-	})
+		return a.start(ctx, r)
+	}}
 }
 
 // A Selector identifies the target entity of an operation. Empty fields are not sent. If both name and identity are set, only the
@@ -99,8 +108,22 @@ func appendText(m Map, key, text string) Map {
 
 // Create creates an entity and returns its attributes.
 func (a *Agent) Create(ctx context.Context, entityType, name string, attributes Map) (any, error) {
+	pending, err := a.StartCreate(ctx, entityType, name, attributes)
+	if err != nil {
+		return nil, err
+	}
+	return pending(ctx)
+}
+
+// StartCreate is like Create, but returns once the request is sent, so that the caller can send
+// others before the reply arrives. After an error, the request has not been sent.
+func (a *Agent) StartCreate(ctx context.Context, entityType, name string, attributes Map) (Pending[any], error) {
 	p := Selector{Type: entityType, Name: name}.properties("CREATE")
-	return a.request(ctx, StatusCreated, Request{p, attributes})
+	pending, err := a.start(ctx, Request{p, attributes})
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) { return decodeBody(awaitBody(ctx, StatusCreated, pending)) }, nil
 }
 
 // Read returns the attributes of an entity.
@@ -205,7 +228,11 @@ func nodeProperties(operation string) Map {
 
 // request calls the agent and returns the decoded body. Any status other than want is an error.
 func (a *Agent) request(ctx context.Context, want int, r Request) (any, error) {
-	body, err := a.requestRaw(ctx, want, r)
+	return decodeBody(a.requestRaw(ctx, want, r))
+}
+
+// decodeBody decodes the body of a reply. It passes a non-nil err through.
+func decodeBody(body amqp.Raw, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -218,7 +245,16 @@ func (a *Agent) request(ctx context.Context, want int, r Request) (any, error) {
 
 // requestRaw is like request, but returns the body still encoded.
 func (a *Agent) requestRaw(ctx context.Context, want int, r Request) (amqp.Raw, error) {
-	reply, err := a.call(ctx, r)
+	pending, err := a.start(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return awaitBody(ctx, want, pending)
+}
+
+// awaitBody waits for a reply and returns its body. Any status other than want is an error.
+func awaitBody(ctx context.Context, want int, pending Pending[Reply]) (amqp.Raw, error) {
+	reply, err := pending(ctx)
 	switch {
 	case err != nil:
 		return nil, err

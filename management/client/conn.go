@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -136,11 +135,15 @@ type agentLinks struct {
 	conn             *Conn
 	address          string
 	sender, receiver *localLink
+
+	// Owned by the goroutine that uses the agent.
+	awaited     map[string]*Reply // by correlation id, the requests in flight; nil until the reply arrives
+	extraCredit int               // what the receiver has been granted beyond its first credit
 }
 
 // Open attaches a sender to address and a receiver with a dynamic source for the replies, and returns an Agent that uses them.
 func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
-	l := &agentLinks{conn: c, address: address}
+	l := &agentLinks{conn: c, address: address, awaited: map[string]*Reply{}}
 	name := c.containerID + "-" + address
 	_, taken := c.addresses.LoadOrStore(address, nil)
 	if taken {
@@ -163,7 +166,7 @@ func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
 		l.detach()
 		return nil, err
 	}
-	return &Agent{call: l.call, detach: l.detach}, nil
+	return &Agent{start: l.start, detach: l.detach}, nil
 }
 
 func (l *agentLinks) detach() {
@@ -171,57 +174,6 @@ func (l *agentLinks) detach() {
 	if l.receiver != nil {
 		l.conn.wire.detach(l.receiver)
 	}
-}
-
-// call implements Call. It sends r and waits for the reply with its correlation id, discarding other replies. It fails if the
-// request is rejected or released, if a step times out, or if the agent's router does not exist.
-func (l *agentLinks) call(ctx context.Context, r Request) (Reply, error) {
-	c := l.conn
-	id := strconv.FormatUint(c.requests.Add(1), 10)
-	sender, receiver := l.sender.link.Name, l.receiver.link.Name
-	request := r.encode(id, l.receiver.address)
-	if err := l.checkRouterExists(ctx); err != nil {
-		return Reply{}, err
-	}
-
-	err := c.runStep(ctx, "Sending on sender "+sender, func(ctx context.Context) error {
-		outcome, err := c.wire.send(ctx, l.sender, request)
-		if err != nil {
-			return wrapDetach(err, "sender %s to %s", sender, l.address)
-		}
-		switch code, _ := amqp.StateCode(outcome); code {
-		case amqp.CodeRejected:
-			if reason, _ := amqp.DecodeRejected(outcome); reason != nil {
-				return Failf(classSendFailed, "REJECTED: %s", formatCondition(reason))
-			}
-			return Failf(classSendFailed, "REJECTED")
-		case amqp.CodeReleased:
-			return Failf(classSendFailed, "RELEASED")
-		}
-		return nil
-	})
-	if err != nil {
-		return Reply{}, err
-	}
-
-	var reply Reply
-	err = c.runStep(ctx, "Waiting for response", func(ctx context.Context) error {
-		for { // late replies to abandoned requests may arrive first
-			message, err := c.wire.receive(ctx, l.receiver)
-			if err != nil {
-				return wrapDetach(err, "receiver %s from %s", receiver, l.receiver.address)
-			}
-			got, correlation, err := decodeReply(message)
-			if err != nil {
-				return Failf(classBadValue, "reply: %w", err)
-			}
-			if correlation == id {
-				reply = got
-				return nil
-			}
-		}
-	})
-	return reply, err
 }
 
 // creditWait is how long a link to another router's agent may lack credit before the client checks that the router exists.

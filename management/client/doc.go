@@ -5,9 +5,8 @@
 //	Dial ──▶ Conn ── Open(address) ──▶ Agent ── Query, Read, Create … ──▶ reply
 //
 // A [Conn] is one AMQP connection, built on package amqp. An [Agent] represents one
-// management agent, reached by a sender to its address and a dynamic receiver. An
-// Agent makes every request through a [Call], so a test can supply its own Call and
-// needs no router.
+// management agent, reached by a sender to its address and a dynamic receiver. A test
+// can instead give [NewAgent] its own [Call], and needs no router.
 //
 // # Values
 //

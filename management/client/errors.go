@@ -77,6 +77,15 @@ const (
 	statusServiceUnavailable  = 503
 )
 
+// IsRefusal reports whether a request that has failed with err is known to have had no effect. That
+// is not so after a failure of the agent, or of a router to which the agent has forwarded the request.
+func IsRefusal(err error) bool {
+	if e, ok := errors.AsType[*StatusError](err); ok {
+		return e.Status < StatusInternalServerError || e.Status == StatusNotImplemented
+	}
+	return Class(err) == classSendFailed
+}
+
 // Class returns the exception name that the tools print before the text of err (MG 11.5).
 func Class(err error) string {
 	var failure *Failure

@@ -4,6 +4,7 @@ This is the part "lines" of queues.py; docs/reference/details/performance.md des
 """
 
 import filecmp
+import itertools
 import json
 import os
 import resource
@@ -12,15 +13,19 @@ import subprocess
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import distance
 import peers
 
 # The number of lines, and the bytes of each.
 INPUTS = ((10_000, 100), (100_000, 100), (1_000, 100_000))
-QUEUES = 1_000
+# The numbers of queues to create, and the round trips to the router in milliseconds.
+QUEUES = (1_000, 10_000)
+TRIPS = (0, 80)
 
 
 @dataclass(frozen=True)
@@ -40,37 +45,66 @@ def cpu_of(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def measure(router: Path, scale: float) -> dict[str, Result]:
-    """Run each job once on a new router, with the qdmanage in the router's directory."""
-    results = {}
+@dataclass(frozen=True)
+class Bench:
+    """A running router, and the qdmanage that is timed against it."""
+
+    host: peers.Host
+    tool: Path
+    port: int
+    pid: int
+
+    @property
+    def output(self) -> Path:
+        return self.host.folder / "output"
+
+    def run(self, source: Path, arguments: str) -> Result:
+        command = (self.tool, "-b", f"127.0.0.1:{self.port}", "-t60")
+        with source.open() as stdin, self.output.open("w") as stdout:
+            start, used, served = time.monotonic(), cpu_of_children(), cpu_of(self.pid)
+            subprocess.run(
+                (*command, *arguments.split()), stdin=stdin, stdout=stdout, check=True
+            )
+        seconds = time.monotonic() - start
+        return Result(seconds, cpu_of_children() - used, cpu_of(self.pid) - served)
+
+
+@contextmanager
+def new_router(router: Path, trip: int = 0) -> Iterator[Bench]:
+    """Start a router, behind a link with that round trip in milliseconds."""
     with ExitStack() as cleanup:
         folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="lines"))
         host = peers.Host(Path(folder), cleanup)
         port, pid = peers.serve_qdrouter(host, router, "bench", [])
-        tool = (str(router.with_name("qdmanage")), "-b", f"127.0.0.1:{port}", "-t60")
-        output = host.folder / "output"
+        if trip:
+            flags = f"-to={port}", f"-trip={trip}ms"
+            port = int(
+                distance.Program(host, peers.BIN / "longlink", *flags).ask("port")
+            )
+        yield Bench(host, router.with_name("qdmanage"), port, pid)
 
-        def run(source: Path, arguments: str) -> Result:
-            with source.open() as stdin, output.open("w") as stdout:
-                start, used, served = time.monotonic(), cpu_of_children(), cpu_of(pid)
-                command = (*tool, *arguments.split())
-                subprocess.run(command, stdin=stdin, stdout=stdout, check=True)
-            seconds = time.monotonic() - start
-            return Result(seconds, cpu_of_children() - used, cpu_of(pid) - served)
 
+def measure(router: Path, scale: float) -> dict[str, Result]:
+    """Run each job once, with the qdmanage in the router's directory."""
+    results = {}
+    with new_router(router) as bench:
         for full, size in INPUTS:
             count = max(1, round(full * scale))
-            lines = host.write("in", "".join(f"{i:0{size}}\n" for i in range(count)))
+            text = "".join(f"{i:0{size}}\n" for i in range(count))
+            lines = bench.host.write("in", text)
             for job in ("send --stdin --durable", f"receive --count {count}"):
                 name = f"{job.split()[0]}, {count:,} lines of {size:,} bytes"
-                results[name] = run(lines, job + " durable")
-            if not filecmp.cmp(lines, output, shallow=False):
+                results[name] = bench.run(lines, job + " durable")
+            if not filecmp.cmp(lines, bench.output, shallow=False):
                 raise SystemExit("The received lines differ from those sent.")
 
-        queues = [{"name": f"q{i}"} for i in range(max(1, round(QUEUES * scale)))]
-        results[f"create, {len(queues):,} queues"] = run(
-            host.write("in", json.dumps(queues)), "create --type queue --stdin"
-        )
+    for full, trip in itertools.product(QUEUES, TRIPS):
+        queues = [{"name": f"q{i}"} for i in range(max(1, round(full * scale)))]
+        with new_router(router, trip) as bench:
+            results[f"create, {len(queues):,} queues at {trip} ms"] = bench.run(
+                bench.host.write("in", json.dumps(queues)),
+                "create --type queue --stdin",
+            )
     return results
 
 

@@ -165,7 +165,7 @@ func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent, 
 }
 
 // Run executes the task. It prints the complete result to out, or nothing on failure. If one request of a list fails, it reports on
-// notes how many had succeeded. At a cluster follower, it also says where the queues are.
+// notes which have succeeded. At a cluster follower, it also says where the queues are.
 func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, notes io.Writer) error {
 	warn(notes, t.warnings...)
 	result, err := t.execute(ctx, agent, in, notes)
@@ -213,19 +213,9 @@ func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, n
 	case "QUERY":
 		return t.query(ctx, agent, notes)
 	case "CREATE":
-		return t.requestEach(ctx, agent, in, notes, "created", func(attributes client.Map) (any, error) {
-			s := t.selectorFor(attributes)
-			reply, err := agent.Create(ctx, s.Type, s.Name, attributes)
-			noteWarning("created", reply, notes)
-			t.warnOfOtherIdentity(reply, notes)
-			return reply, err
-		})
+		return t.requestEach(ctx, agent, in, notes, t.creation(agent, notes))
 	case "UPDATE":
-		return t.requestEach(ctx, agent, in, notes, "updated", func(attributes client.Map) (any, error) {
-			reply, err := agent.Update(ctx, t.selectorFor(attributes), coerceBooleans(attributes))
-			noteWarning("updated", reply, notes)
-			return reply, err
-		})
+		return t.requestEach(ctx, agent, in, notes, t.update(agent, notes))
 	case "READ":
 		return t.formatJSON(agent.Read(ctx, t.optionSelector()))
 	case "DELETE":
@@ -289,10 +279,8 @@ func (t *Task) optionSelector() client.Selector {
 	}
 }
 
-// requestEach makes one request with the attributes in the arguments, or one for each map on standard input (MG 12.5). It stops at
-// the first failure, so it cannot send a request before the previous one is answered. done is the verb for the progress
-// note, such as "created".
-func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer, done string, request func(client.Map) (any, error)) ([]byte, error) {
+// requestEach makes one request with the attributes in the arguments, or one for each map on standard input (MG 12.5).
+func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer, c change) ([]byte, error) {
 	if !t.opts.Stdin {
 		attributes, err := parseAttributes(t.args, t.opts.Type)
 		if err != nil {
@@ -305,7 +293,7 @@ func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reade
 		if ignored := t.ignoredAttributes(ctx, agent, attributes, typeName); len(ignored) > 0 {
 			return nil, unknownAttribute(ignored[0], cmp.Or(typeName, "entity"))
 		}
-		return t.formatJSON(request(expandType(attributes)))
+		return t.formatJSON(c.apply(ctx, attributes))
 	}
 	text, err := readText(in)
 	if err != nil {
@@ -325,34 +313,16 @@ func (t *Task) requestEach(ctx context.Context, agent *client.Agent, in io.Reade
 	warn(notes, t.ignoredOnStdin(ctx, agent, entities)...)
 	switch input := input.(type) {
 	case client.Map:
-		return t.formatJSON(request(expandType(input)))
+		return t.formatJSON(c.apply(ctx, input))
 	case []any:
-		results := make([]any, len(input))
-		for i, item := range input {
-			attributes, ok := item.(client.Map)
-			if !ok {
-				err = client.Failf("ValueError", "stdin is not a JSON map or list of maps")
-			} else {
-				results[i], err = request(expandType(attributes))
-			}
-			if err != nil {
-				fmt.Fprintf(notes, "element %d of %d%s failed; %d before it %s, %d after it not tried\n",
-					i+1, len(input), nameOfElement(attributes), i, done, len(input)-i-1)
-				return nil, err
-			}
+		results, failure := c.applyAll(ctx, input)
+		if failure != nil {
+			fmt.Fprintln(notes, failure.describe(c.done, input, text))
+			return nil, failure.err
 		}
 		return t.formatJSON(results, nil)
 	}
 	return nil, client.Failf("ValueError", "stdin is not a JSON map or list")
-}
-
-// nameOfElement returns the name or identity in an entity's attributes as " (NAME)", or "".
-func nameOfElement(attributes client.Map) string {
-	name := cmp.Or(attributes.Text("name"), attributes.Text("identity"))
-	if name == "" {
-		return ""
-	}
-	return " (" + safetext.Escape(safetext.Redact(name)) + ")"
 }
 
 // expandType replaces a short name in the "type" attribute with the full name.

@@ -3,8 +3,6 @@ package manage
 import (
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 
 	"qdrouter/management/client"
 )
@@ -37,49 +35,7 @@ func (n numbering) describe(t client.Tally) string {
 	if t.Accepted() == t.Sent {
 		return ""
 	}
-	var accepted []span
-	next := 1
-	for _, gap := range slices.Sorted(slices.Values(slices.Concat(t.Refused, t.Unknown, []int{t.Sent + 1}))) {
-		if next < gap {
-			accepted = append(accepted, span{next, gap - 1})
-		}
-		next = gap + 1
-	}
-	return n.list("Accepted", accepted) + n.list("Refused", spansOf(t.Refused)) + n.list("Outcome unknown", spansOf(t.Unknown)) +
+	return listSpans("Accepted", n.noun(), spansWithout(t.Sent, slices.Concat(t.Refused, t.Unknown))) +
+		listSpans("Refused", n.noun(), spansOf(t.Refused)) + listSpans("Outcome unknown", n.noun(), spansOf(t.Unknown)) +
 		fmt.Sprintf("\nNothing was sent after %s.", n.name(t.Sent))
-}
-
-// list returns a line such as "Accepted: lines 1-2, 4" after a line break, or "" without spans.
-func (n numbering) list(title string, spans []span) string {
-	if len(spans) == 0 {
-		return ""
-	}
-	noun := n.noun()
-	if spans[0].first != spans[len(spans)-1].last {
-		noun += "s"
-	}
-	var texts []string
-	for _, s := range spans {
-		text := strconv.Itoa(s.first)
-		if s.last != s.first {
-			text += "-" + strconv.Itoa(s.last)
-		}
-		texts = append(texts, text)
-	}
-	return fmt.Sprintf("\n%s: %s %s", title, noun, strings.Join(texts, ", "))
-}
-
-// A span is a range of consecutive numbers, including both ends.
-type span struct{ first, last int }
-
-// spansOf joins ascending numbers into spans.
-func spansOf(numbers []int) (spans []span) {
-	for _, number := range numbers {
-		if last := len(spans) - 1; last >= 0 && spans[last].last == number-1 {
-			spans[last].last = number
-		} else {
-			spans = append(spans, span{number, number})
-		}
-	}
-	return spans
 }
