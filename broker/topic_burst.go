@@ -13,21 +13,22 @@ import (
 
 // A burst ends at the first of these limits.
 const (
-	maxBurst     = 32                     // messages
-	maxBurstTime = 250 * time.Millisecond // since its first message was matched
-	burstsIn     = 16                     // its copies take this part of the smallest memory quota
+	maxBurst     = 32                     // the messages in a burst
+	maxBurstTime = 250 * time.Millisecond // the time since a burst's first message was matched
+	burstsIn     = 16                     // a burst's copies may take the smallest memory quota divided by this
 )
 
-// soonExpiry is far longer than a burst, because the last publish may take long.
+// A subscription does not wait for a burst if one of its messages expires within soonExpiry. That is
+// far longer than a burst, because the last publish may take long.
 const soonExpiry = 10 * time.Second
 
 // A burst is the series of messages that one job publishes.
 type burst struct {
-	began     time.Time
-	published int
-	continues bool    // the latest message has many copies, and the next may follow it
-	bytes     int64   // of all copies, as quotas count them
-	held      []*node // the subscriptions that have waited for the burst's end
+	began     time.Time // when the first message was matched
+	published int       // the number of messages so far
+	continues bool      // the topic's next waiting message may join the burst
+	bytes     int64     // the size of all copies so far, as quotas count it
+	held      []*node   // the subscriptions that have waited for the burst's end
 }
 
 // publishBurst publishes the topic's oldest waiting message, and further ones while subscriptions wait for them.
@@ -47,12 +48,16 @@ func (t *topic) publishBurst(k *core, y yielder, n *node) {
 // add counts a message that is about to be published as that many copies, and decides whether the
 // topic n's next message joins the burst.
 func (b *burst) add(k *core, n *node, copies int, size uint32) {
+	b.continues = copies > k.workQuantum && len(n.parked.messages) > 0
+	if !b.continues {
+		return
+	}
 	if b.published++; b.published == 1 {
 		b.began = time.Now()
 	}
 	b.bytes += int64(copies) * (int64(size) + copyOverhead)
 	isFull := b.published >= maxBurst || b.bytes >= k.quotas.Smallest()/burstsIn || time.Since(b.began) >= maxBurstTime
-	b.continues = copies > k.workQuantum && len(n.parked.messages) > 0 && !isFull
+	b.continues = !isFull
 }
 
 // hold asks a subscription that has just got a copy to wait for the end of the burst, unless it has a
@@ -63,11 +68,19 @@ func (b *burst) hold(s *node) {
 	}
 }
 
-// awaitsBurst reports whether the subscription must not deliver yet. Waiting could cost it a message, so it
-// waits only while it is far from its limits and quotas, and no message can be replaced or expires
-// soon. s may be nil.
+// awaitsBurst reports whether the subscription must not deliver yet. s may be nil.
+//
+// A burst never changes which messages a subscriber gets. The next message may have any size, so a
+// subscription waits only if a message that does not fit would wait too, instead of being dropped or
+// refused, or displacing another. It must also be far from its limits and quotas, and have no message
+// that expires soon.
 func (s *subscription) awaitsBurst(k *core) bool {
-	if s == nil || s.burst == nil || s.n.q.KeepsLastValues() {
+	if s == nil || s.burst == nil {
+		return false
+	}
+	d := s.n.q.Definition
+	refusesAtMaxSize := d.MaxSize > 0 && (d.FlowStopSize == 0 || s.n.hasHardLimit())
+	if !s.blocksWhenFull() || refusesAtMaxSize || d.Ring || s.n.q.KeepsLastValues() {
 		return false
 	}
 	n, expiry := s.n, s.n.q.NextExpiry()

@@ -30,7 +30,7 @@ type report struct {
 	Latency           latencies `json:"latencyMicroseconds"`
 
 	Sent      int64  `json:"sent"`
-	Unsent    int64  `json:"unsent"` // were due at --rate
+	Unsent    int64  `json:"unsent"` // messages that were due at --rate, and were never sent
 	Accepted  int64  `json:"accepted"`
 	Rejected  int64  `json:"rejected"`
 	Released  int64  `json:"released"`
@@ -40,7 +40,7 @@ type report struct {
 
 	Received int64 `json:"received"`
 	Lost     int64 `json:"lost"`
-	InFlight int64 `json:"inFlight"` // have not arrived, but are not known to be lost
+	InFlight int64 `json:"inFlight"` // messages that have not arrived, but are not known to be lost
 	Repeated int64 `json:"repeated"`
 	Foreign  int64 `json:"foreign"`
 
@@ -62,7 +62,7 @@ func newReport(c load.Config, r load.Result, ended error) *report {
 	p := &report{
 		Status: "complete", Address: c.Address, Size: c.Size, Senders: c.Senders, Receivers: c.Receivers, Seconds: r.Elapsed.Seconds(),
 		Latency: latencies{micros(l.P50), micros(l.P90), micros(l.P99), micros(l.P999), micros(l.Max)},
-		Sent:    r.Sent, Unsent: r.Unsent, Accepted: r.Accepted, Rejected: r.Rejected, Released: r.Released, Modified: r.Modified, Unsettled: r.Unsettled, Rejection: r.Rejection,
+		Sent:    r.Sent, Unsent: r.Unsent, Accepted: r.Accepted, Rejected: r.Rejected, Released: r.Released, Modified: r.Modified, Unsettled: r.Unsettled, Rejection: safetext.Redact(r.Rejection),
 		Received: r.Received, InFlight: r.Missing, Repeated: r.Repeated, Foreign: r.Foreign, config: c,
 	}
 	// A router that hangs, or still owes outcomes, may yet deliver the missing messages.
@@ -112,7 +112,7 @@ func (p *report) writeJSON(out io.Writer) error {
 func (p *report) writeText(out io.Writer) error {
 	var b strings.Builder
 	row := func(title, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s%s\n", title, fmt.Sprintf(format, args...))
+		fmt.Fprintf(&b, "%-10s%s\n", title, safetext.Escape(fmt.Sprintf(format, args...))) // a peer's text must not add rows
 	}
 	unit, until := "messages", "arrival"
 	if p.config.Request {
@@ -167,9 +167,9 @@ func escape(err error) string { return safetext.EscapeLines(safetext.Redact(err.
 // A progressLine shows the counts of a run in one line of a terminal.
 type progressLine struct {
 	out   io.Writer
-	width int // of the longest text so far
-	sent  int64
-	at    time.Duration
+	width int           // the length of the longest text so far
+	sent  int64         // the number of sent messages at the previous update
+	at    time.Duration // the time of the previous update
 }
 
 func (l *progressLine) update(c load.Counts, at time.Duration) {
