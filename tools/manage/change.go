@@ -6,7 +6,7 @@ import (
 	"context"
 	"io"
 	"slices"
-	"strings"
+	"time"
 
 	"qdrouter/config"
 	"qdrouter/management/client"
@@ -15,6 +15,18 @@ import (
 // maxInFlight is the most requests of a list that lack a reply. It covers a round trip of about 100 ms,
 // and is far below what an agent forwards for one user or lets wait (docs/reference/details/limits.md).
 const maxInFlight = 100
+
+// slowReply is the time for a reply from which fewer requests are kept in flight. The agent's own time
+// limits, such as that for a forwarded request, include the wait behind the earlier requests.
+const slowReply = 2 * time.Second
+
+// nextWindow returns how many requests may be in flight after a reply that has taken that long.
+func nextWindow(window int, took time.Duration) int {
+	if took >= slowReply {
+		return max(window/2, 1)
+	}
+	return min(window+1, maxInFlight)
+}
 
 // A change is a create or an update, which can be applied to many entities.
 type change struct {
@@ -25,7 +37,8 @@ type change struct {
 	pipelinedName func(client.Map) string
 }
 
-// creation returns the change of create. Only queues and topics are pipelined. Any other entity may
+// creation returns the change of create. Only queues and topics that name no other address are
+// pipelined, because the agent places related ones by those that exist (MG 9.2). Any other entity may
 // restrict access, or rely on one that does, so nothing may be sent while it could still be refused.
 func (t *Task) creation(agent *client.Agent, notes io.Writer) change {
 	return change{
@@ -41,12 +54,19 @@ func (t *Task) creation(agent *client.Agent, notes io.Writer) change {
 			}, err
 		},
 		pipelinedName: func(attributes client.Map) string {
-			if s := t.selectorFor(attributes); s.Type == config.LongName("queue") || s.Type == config.LongName("topic") {
-				return s.Name
+			s := t.selectorFor(attributes)
+			if (s.Type != config.LongName("queue") && s.Type != config.LongName("topic")) || slices.ContainsFunc(attributes, namesAddress) {
+				return ""
 			}
-			return ""
+			return s.Name
 		},
 	}
+}
+
+// namesAddress reports whether an attribute of a queue or topic relates it to another address.
+func namesAddress(e client.Entry) bool {
+	text, _ := e.Value.(string)
+	return text != "" && slices.Contains([]string{"deadLetterAddress", "expiryAddress", "forwardTo"}, e.Key)
 }
 
 // update returns the change of update.
@@ -71,6 +91,7 @@ func (c change) apply(ctx context.Context, attributes client.Map) (any, error) {
 type sentRequest struct {
 	name    string // see change.pipelinedName
 	pending client.Pending[any]
+	sentAt  time.Time
 }
 
 // applyAll changes the entities of a list in order, and returns the bodies of the replies. It stops
@@ -97,7 +118,7 @@ func (c change) applyAll(ctx context.Context, list []any) ([]any, *listFailure) 
 				stopWaiting()
 			}
 		case oldest.name != "":
-			window = maxInFlight
+			window = nextWindow(window, time.Since(oldest.sentAt))
 		}
 	}
 	var sendErr error
@@ -108,7 +129,7 @@ func (c change) applyAll(ctx context.Context, list []any) ([]any, *listFailure) 
 		if isMap && c.pipelinedName != nil {
 			name = c.pipelinedName(attributes)
 		}
-		for len(inFlight) > 0 && (len(inFlight) >= window || mustWait(name, attributes, inFlight)) {
+		for len(inFlight) > 0 && (len(inFlight) >= window || mustWait(name, inFlight)) {
 			takeOldest()
 		}
 		if sendErr = ctx.Err(); sendErr != nil || failure.err != nil {
@@ -122,7 +143,7 @@ func (c change) applyAll(ctx context.Context, list []any) ([]any, *listFailure) 
 		if pending, sendErr = c.start(ctx, attributes); sendErr != nil {
 			break
 		}
-		inFlight = append(inFlight, sentRequest{name, pending})
+		inFlight = append(inFlight, sentRequest{name, pending, time.Now()})
 	}
 	for len(inFlight) > 0 {
 		takeOldest()
@@ -137,16 +158,7 @@ func (c change) applyAll(ctx context.Context, list []any) ([]any, *listFailure) 
 	return results, nil
 }
 
-// mustWait reports whether an entity's request depends on the result of one in flight. A queue does if
-// it has the same name, or if an attribute such as deadLetterAddress may refer to the other queue.
-func mustWait(name string, attributes client.Map, inFlight []sentRequest) bool {
-	if name == "" || inFlight[0].name == "" {
-		return true
-	}
-	return slices.ContainsFunc(inFlight, func(r sentRequest) bool {
-		return r.name == name || slices.ContainsFunc(attributes, func(e client.Entry) bool {
-			text, _ := e.Value.(string)
-			return e.Key != "name" && e.Key != "type" && strings.Contains(text, r.name)
-		})
-	})
+// mustWait reports whether the request with that pipelinedName depends on the result of one in flight.
+func mustWait(name string, inFlight []sentRequest) bool {
+	return name == "" || slices.ContainsFunc(inFlight, func(r sentRequest) bool { return r.name == "" || r.name == name })
 }

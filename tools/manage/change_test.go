@@ -16,13 +16,14 @@ func TestOnlyIndependentQueuesAndTopicsArePipelined(t *testing.T) {
 		refused  string
 		want     string
 	}{
-		"queues and topics":           {"queue:a queue:b topic:c queue:d", "", "a.bcd..."},
+		"queues and topics":           {"queue:a queue:b topic:c queue:d", "", "a.bc.d.."},
 		"other types":                 {"policy:a vhost:b sslProfile:c listener:d", "", "a.b.c.d."},
 		"a listener after queues":     {"queue:a queue:b queue:c listener:d queue:e queue:f", "", "a.bc..d.ef.."},
 		"a template":                  {"queue:a queue:b queueTemplate:c queue:d", "", "a.b.c.d."},
 		"a subscription":              {"topic:a topic:b subscription:c", "", "a.b.c."},
-		"the same name":               {"queue:a queue:b queue:c topic:b", "", "a.bc.b.."},
-		"a dead-letter queue":         {"queue:a queue:b queue:c:t/b queue:d:t/b", "", "a.b.cd.."},
+		"the same name":               {"queue:a queue:b queue:c topic:c", "", "a.bc..c."},
+		"a dead-letter queue":         {"queue:a queue:b queue:c:t/b queue:d:t/b", "", "a.b.c.d."},
+		"a later dead-letter queue":   {"queue:a queue:b:c queue:c queue:d", "", "a.b.cd.."},
 		"a refused first queue":       {"queue:a queue:b", "a", "a."},
 		"a refused dead-letter queue": {"queue:a queue:b queue:c:b", "b", "a.b."},
 		"a refused queue":             {"queue:a queue:b queue:c listener:d queue:e", "b", "a.bc.."},
@@ -60,10 +61,10 @@ func TestFailureAccountsForEveryElement(t *testing.T) {
 	}{
 		{3, map[int]int{1: 403}, "element 1 of 3 (q1) in line 2 failed; 0 before it created, 2 after it not tried\n"},
 		{3, map[int]int{3: 400}, "element 3 of 3 (q3) in line 4 failed; 2 before it created, 0 after it not tried\n"},
-		{6, map[int]int{3: 400, 5: 503}, "element 3 of 6 (q3) in line 4 failed; 2 before it created\n" +
-			"Created: elements 1-2, 4, 6\nRefused: element 3\nMay have been created: element 5\n"},
-		{500, map[int]int{3: 400}, "element 3 of 500 (q3) in line 4 failed; 2 before it created\n" +
-			"Created: elements 1-2, 4-102\nRefused: element 3\nNot tried: elements 103-500\n"},
+		{7, map[int]int{4: 400, 6: 503}, "element 4 of 7 (q4) in line 5 failed; 3 before it created\n" +
+			"Created: elements 1-3, 5, 7\nRefused: element 4\nMay have been created: element 6\n"},
+		{500, map[int]int{200: 400}, "element 200 of 500 (q200) in line 201 failed; 199 before it created\n" +
+			"Created: elements 1-199, 201-299\nRefused: element 200\nNot tried: elements 300-500\n"},
 	} {
 		var lines []string
 		r := new(router)

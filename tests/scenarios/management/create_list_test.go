@@ -134,7 +134,7 @@ func TestStoppedListSaysWhichQueuesExist(t *testing.T) {
 			Start(r)
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()
-			time.AfterFunc(10*operatorTrip, func() { tt.stop(t, interrupt) })
+			time.AfterFunc(15*operatorTrip, func() { tt.stop(t, interrupt) })
 			began := time.Now()
 			out, notes, err := createQueues(ctx, t, r.Clients, "$management", count)
 			created, unknown := listedElements(notes, "Created"), listedElements(notes, "May have been created")
@@ -186,4 +186,16 @@ func TestListOfQueuesDoesNotDelayAnotherClient(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A follower gives up a forwarded request after a minute, which is the time of 100 such commits.
+func TestListOfQueuesSlowsDownForASlowCluster(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		leader, follower := StartLeaderAndFollower(t)
+		t.SlowDown(leader, 300*time.Millisecond)
+		if _, notes, err := createQueues(t.Context(), t, follower.Clients, "$management", 250); err != nil {
+			t.Errorf("%v\n%s", err, notes)
+		}
+	})
 }
