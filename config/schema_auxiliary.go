@@ -142,7 +142,7 @@ var auxiliaryTypes = []EntityType{
 			{Name: "where", Type: String, Wire: "string", Nullable: true, Head: "where",
 				Description: "configured host:port of the listener or connector"},
 			{Name: "forgotten", Type: Boolean, Wire: "boolean", Nullable: true,
-				Description: "for a router that was lost or has left: whether an operator has forgotten its brokers since"},
+				Description: "for a router that was lost or has left: whether its brokers have been forgotten, by an operator or because its site is retired"},
 		},
 	},
 }

@@ -45,7 +45,8 @@ func eventRows(a *Agent, _ viewer) table {
 	for i, e := range all {
 		rows[i].Event = e
 		if e.IsDeparture() {
-			rows[i].forgotten = a.core.IsForgottenSince(e.Container, e.Time)
+			// The departure may be the later event: a hub that was cut off admits a retired site until it has the new roster.
+			rows[i].forgotten = a.core.ForgottenAt(e.Container) != 0
 		}
 	}
 	return &snapshot[eventRow]{rows, eventColumns}

@@ -157,7 +157,7 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		case e.What == incident.DuplicateRouter && r.pathsToEdge(e.Container) > 1:
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
 		case !isRecentLoss || reached || hasReturned[e.Container] || r.pathsToEdge(e.Container) > 0:
-		case e.ConnectionID != 0 && r.IsForgottenSince(e.Container, e.Time):
+		case e.ConnectionID != 0 && r.ForgottenAt(e.Container) >= e.Time.UnixMilli():
 		case e.ConnectionID != 0:
 			lost(problem.Warning, e.Reason)
 		case known:
@@ -168,11 +168,11 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 	}
 }
 
-// IsForgottenSince reports whether an operator has forgotten the brokers of a router since a time, and
-// so does not expect it to return.
-func (r *Router) IsForgottenSince(id string, since time.Time) (is bool) {
-	r.callCore(func(co *core) { is = co.catalog.Lists().ForgottenAt(id) >= since.UnixMilli() })
-	return is
+// ForgottenAt returns when an operator or the roster has forgotten the last broker of a router, in
+// milliseconds since 1970, and so does not expect it to return. It returns 0 if a broker is still known.
+func (r *Router) ForgottenAt(id string) (at int64) {
+	r.callCore(func(co *core) { at = co.catalog.Lists().ForgottenAt(id) })
+	return at
 }
 
 // noteCut records that a connection between routers has ended without a close frame.

@@ -490,15 +490,17 @@ func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
 	for name, c := range map[string]struct {
 		sections             []string
 		crashes, isForgotten bool
+		visits               bool // it connects again without announcing a broker, as a retired site does at a hub that was cut off
 	}{
-		"without a broker":        {},
-		"with a broker":           {sections: []string{QueueSection("jobs")}},
-		"forgotten after a stop":  {sections: []string{QueueSection("jobs")}, isForgotten: true},
-		"forgotten after a crash": {sections: []string{QueueSection("jobs")}, crashes: true, isForgotten: true},
+		"without a broker":         {},
+		"with a broker":            {sections: []string{QueueSection("jobs")}},
+		"forgotten after a stop":   {sections: []string{QueueSection("jobs")}, isForgotten: true},
+		"forgotten after a crash":  {sections: []string{QueueSection("jobs")}, crashes: true, isForgotten: true},
+		"forgotten before a visit": {sections: []string{QueueSection("jobs")}, isForgotten: true, visits: true},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			source := Interior(t, "A").Serve(1)
-			follower := Edge(t, "B", c.sections...).Join(source).Follow(source)
+			follower, visitor := Edge(t, "B", c.sections...).Join(source).Follow(source), Edge(t, "B").Join(source)
 			n := startMonitored(t, source, source, follower)
 			AwaitSerial(1, follower)
 			if c.sections != nil {
@@ -516,6 +518,12 @@ func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
 			AwaitSerial(2, source)
 			if c.isForgotten {
 				source.Agent(t).Must("FORGET", "knownBroker", "B:broker", nil)
+			}
+			if c.visits {
+				Start(visitor)
+				source.AwaitUplinks("B", 1)
+				visitor.Process.Terminate(t)
+				source.AwaitUplinks("B", 0)
 			}
 			var listed, awaited strings.Builder
 			err := t.Operate(source, func(ctx context.Context, open report.Open) error {
