@@ -496,7 +496,7 @@ func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
 		"with a broker":            {sections: []string{QueueSection("jobs")}},
 		"forgotten after a stop":   {sections: []string{QueueSection("jobs")}, isForgotten: true},
 		"forgotten after a crash":  {sections: []string{QueueSection("jobs")}, crashes: true, isForgotten: true},
-		"forgotten before a visit": {sections: []string{QueueSection("jobs")}, isForgotten: true, visits: true},
+		"forgotten before a visit": {sections: []string{StoreSection(t), QueueSection("jobs")}, isForgotten: true, visits: true},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			source := Interior(t, "A").Serve(1)
