@@ -70,9 +70,9 @@ func (b *burst) hold(s *node) {
 
 // awaitsBurst reports whether the subscription must not deliver yet. s may be nil.
 //
-// A burst never changes which messages a subscriber gets. The next message may have any size, so a
-// subscription waits only if a message that does not fit would wait too, instead of being dropped or
-// refused, or displacing another. It must also be far from its limits and quotas, and have no message
+// A burst never changes which messages a subscriber gets. So a subscription waits only if it pauses
+// its publishers when it is full. Otherwise the held messages could make it drop, refuse or displace
+// another. It must also be far from its limits and quotas, and have no message
 // that expires soon.
 func (s *subscription) awaitsBurst(k *core) bool {
 	if s == nil || s.burst == nil {

@@ -45,8 +45,9 @@ func eventRows(a *Agent, _ viewer) table {
 	for i, e := range all {
 		rows[i].Event = e
 		if e.IsDeparture() {
-			// The departure may be the later event: a hub that was cut off admits a retired site until it has the new roster.
-			rows[i].forgotten = a.core.ForgottenAt(e.Container) != 0
+			// A retired site may leave after its broker was forgotten, because a hub that was cut off still admits it.
+			at := a.core.ForgottenAt(e.Container)
+			rows[i].forgotten = at >= e.Time.UnixMilli() || (at != 0 && a.server.HasRetired(e.Container))
 		}
 	}
 	return &snapshot[eventRow]{rows, eventColumns}

@@ -30,6 +30,8 @@ type sharedServer interface {
 	Sites() *roster.Roster
 	// HubStatus returns the key that the router presents as a hub, or "", and the edge routers whose uplinks have outdated rights.
 	HubStatus() (key string, outdated []string)
+	// HasRetired reports whether the shared text in force has a confirmed retirement of the site.
+	HasRetired(site string) bool
 	// PackedMetrics returns the router's metrics, in the form in which a hub passes them on.
 	PackedMetrics() ([]byte, error)
 	// ProposeShared plans or applies a text. It reloads the agent, so the caller holds none of the agent's locks.

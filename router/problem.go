@@ -168,8 +168,8 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 	}
 }
 
-// ForgottenAt returns when an operator or the roster has forgotten the last broker of a router, in
-// milliseconds since 1970, and so does not expect it to return. It returns 0 if a broker is still known.
+// ForgottenAt returns when the last broker of a router was forgotten, in milliseconds since 1970: by an
+// operator, by a retirement, or by that router itself. It returns 0 if one of its brokers is still known.
 func (r *Router) ForgottenAt(id string) (at int64) {
 	r.callCore(func(co *core) { at = co.catalog.Lists().ForgottenAt(id) })
 	return at

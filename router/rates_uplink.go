@@ -24,8 +24,8 @@ func (c *Conn) isUplink() bool { return c.opts.Role == RoleEdge && c.r.opts.Mode
 // An uplinkRate is what an edge router knows about the interior router's rate limit on one of its
 // links. The connection's mutex guards all changes.
 type uplinkRate struct {
-	// ownsBacklog says that the limit has begun the link's backlog. The link then does not stall,
-	// or the rules for slow consumers would apply to the backlog as soon as the limit ended.
+	// ownsBacklog says that the rate limit has caused the link's backlog. Such a link never counts as
+	// stalled; otherwise it would be treated as a slow consumer when the limit ends.
 	ownsBacklog atomic.Bool
 	isReducing  bool   // the interior router's latest flow had propRateLimited
 	reducedAt   uint32 // the second of the latest flow that had propRateLimited, or that followed one

@@ -167,6 +167,12 @@ func (s *Server) hubFault(t *config.SharedText) string {
 	return ""
 }
 
+// HasRetired reports whether the shared text in force has a confirmed retirement of the site.
+func (s agentServer) HasRetired(site string) bool {
+	t := s.shared.inForce.Load()
+	return t != nil && slices.ContainsFunc(t.Retired, func(r config.Retirement) bool { return r.Site == site })
+}
+
 // forgetRetired removes the offline brokers of the sites whose retirement is confirmed. It spares the broker of a
 // later router that has such an id, and is not a site.
 func (s *Server) forgetRetired() {

@@ -80,7 +80,9 @@ def deep_queue(host: peers.Host, program: Path, count: int) -> Iterator[tuple[st
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
     ) as tap:
-        next(iter(tap.stderr or ()))  # the first line says that the tap has begun
+        note = next(iter(tap.stderr or ()), b"")
+        if not note.startswith(b"Tapping"):
+            raise peers.PeerError(f"the tap has not begun: {note!r}")
         yield "send and receive, tapped", router.time(traffic)
         tap.send_signal(signal.SIGINT)
 

@@ -16,7 +16,7 @@ import (
 // and is far below what an agent forwards for one user or lets wait (docs/reference/details/limits.md).
 const maxInFlight = 100
 
-// slowReply is the time for a reply from which fewer requests are kept in flight. The agent's own time
+// A reply that takes slowReply or longer halves the number of requests in flight. The agent's own time
 // limits, such as that for a forwarded request, include the wait behind the earlier requests.
 const slowReply = 2 * time.Second
 

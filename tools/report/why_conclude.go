@@ -35,7 +35,7 @@ var hidingRules = []hidingRule{
 		isDelay := withCode(codeUnsettled, codeNoCredit, codeNotReading)(r) || (r.code == codeUnmatched && r.kind != "")
 		return isDelay && (r.connection == "" || r.relay)
 	}},
-	// Messages queue up on the whole path to a slow consumer, and some links of that path may not move for long.
+	// Messages queue up on the whole path to a slow consumer, and a link on that path may settle nothing for more than 30 s.
 	{cause: func(r reason) bool { return r.isSlow && r.connection != "" && !r.relay },
 		symptom: func(r reason) bool { return isStall(r) && (r.connection == "" || r.relay) && !r.isPartial }},
 	// A broker's finding replaces the vaguer reason that a router gives for the same.

@@ -35,7 +35,7 @@ func Expected(roster []string, witnesses []Witness, now time.Time) []string {
 }
 
 // Departed returns the routers that an interior router has lost, or seen leave, within
-// problem.Window, unless their brokers have been forgotten. Some may have returned. events may be nil.
+// problem.Window, unless they have been forgotten since or retired. Some may have returned. events may be nil.
 func Departed(events *client.Table, now time.Time) (ids []string) {
 	forEachRow(events, func(get func(string) any) {
 		id, _ := get("container").(string)

@@ -16,6 +16,7 @@ import (
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
+	"qdrouter/tools/apply"
 	"qdrouter/tools/report"
 )
 
@@ -490,13 +491,13 @@ func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
 	for name, c := range map[string]struct {
 		sections             []string
 		crashes, isForgotten bool
-		visits               bool // it connects again without announcing a broker, as a retired site does at a hub that was cut off
+		isReplaced           bool // a router with its id and without a broker connects afterwards, and stops too
 	}{
-		"without a broker":         {},
-		"with a broker":            {sections: []string{QueueSection("jobs")}},
-		"forgotten after a stop":   {sections: []string{QueueSection("jobs")}, isForgotten: true},
-		"forgotten after a crash":  {sections: []string{QueueSection("jobs")}, crashes: true, isForgotten: true},
-		"forgotten before a visit": {sections: []string{StoreSection(t), QueueSection("jobs")}, isForgotten: true, visits: true},
+		"without a broker":        {},
+		"with a broker":           {sections: []string{QueueSection("jobs")}},
+		"forgotten after a stop":  {sections: []string{QueueSection("jobs")}, isForgotten: true},
+		"forgotten after a crash": {sections: []string{QueueSection("jobs")}, crashes: true, isForgotten: true},
+		"forgotten and replaced":  {sections: []string{StoreSection(t), QueueSection("jobs")}, isForgotten: true, isReplaced: true},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			source := Interior(t, "A").Serve(1)
@@ -519,7 +520,7 @@ func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
 			if c.isForgotten {
 				source.Agent(t).Must("FORGET", "knownBroker", "B:broker", nil)
 			}
-			if c.visits {
+			if c.isReplaced {
 				Start(visitor)
 				source.AwaitUplinks("B", 1)
 				visitor.Process.Terminate(t)
@@ -535,11 +536,32 @@ func TestGateAndReportAgreeOnADepartedRouter(t *testing.T) {
 			})
 			const line = "not reached: 1 router (B)"
 			got := []bool{strings.Contains(listed.String(), line), strings.Contains(awaited.String(), line), err != nil, len(n.openConsole().Absent) > 0}
-			if slices.Contains(got, c.isForgotten) {
-				t.Errorf("report, gate, status and console miss B: %v, want %v\n%s%s", got, !c.isForgotten, &listed, &awaited)
+			if isMissed := !c.isForgotten || c.isReplaced; slices.Contains(got, !isMissed) {
+				t.Errorf("report, gate, status and console miss B: %v, want %v\n%s%s", got, isMissed, &listed, &awaited)
 			}
 		})
 	}
+}
+
+// A hub that was cut off admits a retired site until it has the new roster, often too briefly to learn of its
+// broker. A router with the site's id and without a broker plays that visit.
+func TestRolloutDoesNotWaitForARetiredSiteThatHasVisited(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		f := NewFleet(t, 1)
+		hub := f.Hubs[0]
+		visitor := Edge(t, "gone").Join(hub)
+		site := f.StartWith("kept", "gone")[1]
+		site.Process.Terminate(t)
+		delete(f.Entries, "gone")
+		f.MustApply(hub, apply.Options{})
+		hub.AwaitAbsence("knownBroker", "gone:broker")
+		Start(visitor)
+		hub.AwaitUplinks("gone", 1)
+		visitor.Process.Terminate(t)
+		hub.AwaitUplinks("gone", 0)
+		f.MustApply(hub, apply.Options{All: true})
+	})
 }
 
 // expectNotReached opens the console, and checks that it and qdstat --rollout miss one router.
