@@ -114,7 +114,7 @@ func checkNewPod(t *testing.T, m machine) {
 		p.start(t)
 		p.waitReady(t)
 	}
-	m.run(pods[1].tool("qdmanage", 5673, "create --type queue --name orders"))
+	m.run(pods[1].tool("qdmanage", 5673, "create --type queue --name orders durable=no")) // the pods have no volume
 	for _, p := range pods {
 		m.waitOutput("ls "+p.root+"/var/lib/qdrouter-state", `\.directory$`)
 	}

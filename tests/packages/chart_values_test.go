@@ -21,7 +21,7 @@ func valuesOf(t *testing.T, text string) (values map[string]any) {
 
 // A listener with a host accepts only one address family, and the kubelet probes a pod at its primary address, which may be IPv6.
 func TestChartListensOnBothFamilies(t *testing.T) {
-	text := valueAt(renderChart(t, "r", valuesOf(t, "{replicas: 2, tls: {secretName: t}}"))["ConfigMap"][0], "data", "r-0.conf")
+	text := valueAt(renderChart(t, "r", valuesOf(t, "{replicas: 2, tls: {secretName: t, plaintext: true}}"))["ConfigMap"][0], "data", "r-0.conf")
 	cfg, err := config.Parse("r-0.conf", config.FormatConf, fmt.Append(nil, text))
 	if err != nil || len(cfg.Of("listener")) != 5 {
 		t.Fatalf("%v in\n%s", err, text)

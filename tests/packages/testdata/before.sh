@@ -15,7 +15,7 @@ unit=qdrouterd.service
 
 router() { # folder, and where units are
     program "$1/usr/sbin/qdrouterd" 'exec sleep infinity'
-    printf 'router {\n id: Packaged\n}\nlistener {\n host: 0.0.0.0\n port: amqp\n}\n' | put 644 "$1/etc/qpid-dispatch/qdrouterd.conf"
+    printf 'router {\n id: Packaged\n}\nlistener {\n host: 0.0.0.0\n port: amqp\n authenticatePeer: no\n}\n' | put 644 "$1/etc/qpid-dispatch/qdrouterd.conf"
     printf 'sasldb_path: /var/lib/qdrouterd/qdrouterd.sasldb\nmech_list: ANONYMOUS PLAIN\n' | put 644 "$1/etc/sasl2/qdrouterd.conf"
     printf '[Service]\nUser=qdrouterd\nExecStart=/usr/sbin/qdrouterd\n[Install]\nWantedBy=multi-user.target\nAlias=qpid-dispatch-router.service\n' |
         put 644 "$1$2/systemd/system/$unit"
