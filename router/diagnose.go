@@ -189,33 +189,22 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	if b == nil || b.Connection != 0 { // a reason that names a consumer has that consumer's progress
 		return b
 	}
-	return q.withProgress(b, &in.link)
+	return in.withProgress(b)
 }
 
-// withProgress returns a copy of the reason b for the link l, in which Slow is set. It returns b
+// withProgress returns a copy of the reason b in which Slow is set for the sender. It returns b
 // itself if that is not about a wait for credit or settlement.
-func (q *diagnosis) withProgress(b *Blocked, l *link) *Blocked {
-	if b == nil || !slices.Contains([]string{codeNoCredit, codeUnsettled, codeNotReading, codeDraining}, b.Code) {
+func (in *inLink) withProgress(b *Blocked) *Blocked {
+	if b.Code != codeNoCredit && b.Code != codeUnsettled {
 		return b
 	}
-	defer l.conn.lock().unlock()
-	judged, now := *b, l.conn.r.now()
-	judged.Slow = l.counts.rate.isMoving(uint32(now/1e9)) || time.Duration(now-l.waitingSince()) < stuckLimit
-	return &judged
-}
-
-// waitingSince returns when the link's oldest unsettled or queued message arrived. Without one, it
-// returns when the link lost its credit. The link's connection must be locked.
-func (l *link) waitingSince() int64 {
-	switch in, out := l.in, l.out; {
-	case in != nil && in.first != nil:
-		return int64(in.first.arrivedAt) * 1e9
-	case out != nil && out.first != nil:
-		return int64(out.sess.out.Get(out.first.id).d.arrivedAt) * 1e9
-	case out != nil && out.queue.n > 0:
-		return int64(out.queue.at(0).arrivedAt) * 1e9
+	defer in.conn.lock().unlock()
+	judged, waitingSince := *b, in.noCreditSince
+	if in.first != nil {
+		waitingSince = int64(in.first.arrivedAt) * 1e9
 	}
-	return l.noCreditSince
+	judged.Slow = in.counts.rate.isSlow(waitingSince, in.conn.r.now())
+	return &judged
 }
 
 // senderObstacle is diagnoseSender without the sender's progress.
@@ -278,7 +267,7 @@ func (q *diagnosis) senderObstacle(in *inLink) *Blocked {
 		if b, _ := q.diagnoseReceiver(in.pair.out); b != nil || credit > 0 {
 			return b
 		}
-		return q.withProgress(blockedByPeer(in.pair.out, codeNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.since(zeroAt))), &in.link)
+		return in.withProgress(blockedByPeer(in.pair.out, codeNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.since(zeroAt))))
 	case poor:
 		return &Blocked{Code: codeMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
@@ -448,12 +437,6 @@ func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
 // link is not blocked, or only briefly (see minBlockedTime). For a consumer whose queue is
 // unavailable, it returns that reason and 0.
 func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
-	b, n := q.receiverObstacle(out)
-	return q.withProgress(b, &out.link), n
-}
-
-// receiverObstacle is diagnoseReceiver without the receiver's progress.
-func (q *diagnosis) receiverObstacle(out *outLink) (*Blocked, uint64) {
 	if out.linkType == linkControl {
 		return nil, 0
 	}
@@ -470,9 +453,12 @@ func (q *diagnosis) receiverObstacle(out *outLink) (*Blocked, uint64) {
 			}
 		}
 	}
+	oldestAt := queuedAt
 	if out.first != nil {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
+		oldestAt = sentAt
 	}
+	isSlow := out.counts.rate.isSlow(int64(oldestAt)*1e9, lc.r.now())
 	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
 	isRateLimited := queued > 0 && lc.limitExplainsWait(out)
 	a, qe := out.addr, out.queueEnd
@@ -489,6 +475,8 @@ func (q *diagnosis) receiverObstacle(out *outLink) (*Blocked, uint64) {
 	full := (queued > 0 && credit == 0) || int64(unsettled) >= int64(out.capacity)
 	old := time.Duration(out.conn.r.stuckAfter()) * time.Second
 	isLate := unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= minBlockedTime))
+	var b *Blocked
+	waiting := queued
 	switch {
 	case !isLate && (queued == 0 || since(queuedAt) < minBlockedTime):
 		return nil, 0
@@ -499,18 +487,22 @@ func (q *diagnosis) receiverObstacle(out *outLink) (*Blocked, uint64) {
 		if queued > 0 {
 			text += "; " + countMessages(queued, "waits", "wait") + " behind them"
 		}
-		return blockedByPeer(out, codeUnsettled, text, countMessages(unsettled, "", ""), problem.LongAge(since(sentAt))), queued + unsettled
+		b = blockedByPeer(out, codeUnsettled, text, countMessages(unsettled, "", ""), problem.LongAge(since(sentAt)))
+		waiting += unsettled
 	case credit > 0 && windowClosed:
-		return blockedByPeer(out, codeNotReading, "%s has given credit, but its session window (incoming-window) is closed; %s for it, the oldest for %s",
-			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
+		b = blockedByPeer(out, codeNotReading, "%s has given credit, but its session window (incoming-window) is closed; %s for it, the oldest for %s",
+			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt)))
 	case credit > 0:
-		return blockedByPeer(out, codeNotReading, "%s does not read its connection; %s for it, the oldest for %s",
-			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
+		b = blockedByPeer(out, codeNotReading, "%s does not read its connection; %s for it, the oldest for %s",
+			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt)))
 	case draining:
-		return blockedByPeer(out, codeDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
-			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
+		b = blockedByPeer(out, codeDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
+			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt)))
+	default:
+		b = blockedByPeer(out, codeNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.since(zeroAt)), countMessages(queued, "waits", "wait"))
 	}
-	return blockedByPeer(out, codeNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.since(zeroAt)), countMessages(queued, "waits", "wait")), queued
+	b.Slow = isSlow
+	return b, waiting
 }
 
 // recentRefusal explains a link to the address that was refused within refusalWindow, or returns

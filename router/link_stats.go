@@ -59,10 +59,15 @@ func (s *settleRate) isRecent(now uint32) bool {
 	return s.buckets[now%n]+s.buckets[(now+n-1)%n] > 0
 }
 
-// isMoving reports whether there was a settlement within stuckLimit before the second now. It also
-// advances the window.
-func (s *settleRate) isMoving(now uint32) bool {
-	return s.isRecent(now) || (s.idleAt != 0 && time.Duration(now-s.idleAt)*time.Second < stuckLimit)
+// isSlow reports whether a blocked link is only slow, and not stuck: within stuckLimit, it has begun to
+// wait, or had a settlement that counts towards the rate. A released or modified message is no progress,
+// because it must be delivered again. Both times are in nanoseconds on the router's clock.
+func (s *settleRate) isSlow(waitingSince, now int64) bool {
+	idleAt := s.idleAt
+	if s.buckets[s.second%uint32(len(s.buckets))] > 0 {
+		idleAt = s.second + 1
+	}
+	return time.Duration(now-max(waitingSince, int64(idleAt)*1e9)) < stuckLimit
 }
 
 // perSecond returns the average over the five whole seconds before now, which is in seconds. It
