@@ -50,7 +50,7 @@ type Blocked struct {
 	// User is the peer that Text names, in the form of queuelink.User; "" = none. Only the peer's own
 	// tenant and the operators may read such a text.
 	User string
-	// Slow says that the link does not count as stuck: within stuckLimit, it has settled a message or begun to wait.
+	// Slow says that the link does not count as stuck, because it has recently made progress or begun to wait; see settleRate.isSlow.
 	Slow bool
 }
 

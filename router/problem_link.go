@@ -13,11 +13,8 @@ import (
 // everything.
 const minRejections = 5
 
-// stuckLimit is how long a blocked link must settle nothing to count as stuck, and not as busy.
+// stuckLimit is how long a blocked link must make no progress to count as stuck, and not as busy.
 const stuckLimit = 30 * time.Second
-
-// A linkWatch measures how long a link has waited without progress.
-type linkWatch struct{ settlements, chunks problem.Watch }
 
 // detectLinkProblems raises the problems that block this router's clients and external brokers. If
 // the cause is at another router or in an embedded broker, that router or broker raises the problem
@@ -51,8 +48,8 @@ type suspectLink struct {
 	arrived            uint32
 }
 
-// inspect reads a link's state and reports whether the link may have a problem. It creates l.watch
-// for a suspect link, and clears it for a healthy link.
+// inspect reads a link's state and reports whether the link may have a problem. It creates
+// l.chunkWatch for a suspect link, and clears it for a healthy link.
 func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	s = suspectLink{l: l, now: time.Duration(q.now)}
 	if l.in != nil {
@@ -67,11 +64,11 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	suspect = s.blocked != nil || s.awaited != nil || s.mayHaveConsumerProblem()
 	l.conn.unlock()
 	if !suspect {
-		l.watch = nil
+		l.chunkWatch = nil
 		return s, false
 	}
-	if l.watch == nil {
-		l.watch = &linkWatch{}
+	if l.chunkWatch == nil {
+		l.chunkWatch = &problem.Watch{}
 	}
 	s.info = l.info(q.now)
 	s.key = address.Key(s.info.OwningAddr)
@@ -127,10 +124,10 @@ func (s *suspectLink) judgeConsumer(raise problem.Raise) {
 // nothing else blocks the receiver's link.
 func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 	if s.awaited == nil || s.blocked != nil {
-		s.l.watch.chunks = problem.Watch{}
+		*s.l.chunkWatch = problem.Watch{}
 		return
 	}
-	idle := s.l.watch.chunks.Unchanged(s.arrived, s.now)
+	idle := s.l.chunkWatch.Unchanged(s.arrived, s.now)
 	if idle < stuckLimit {
 		return
 	}
@@ -147,7 +144,6 @@ func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	l, i, name := s.l, &s.info, s.key.Text()
 	if s.blocked == nil {
-		l.watch.settlements = problem.Watch{}
 		return
 	}
 	// Omit the advice to forget a broker. Only a tool that sees all routers can tell whether
@@ -169,9 +165,8 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 			blocked(problem.NoReceiver, problem.Warning)
 		}
 	case codeNoCredit, codeUnsettled, codeNotReading, codeDraining:
-		idle := l.watch.settlements.Unchanged(uint32(i.Presettled+i.Accepted+i.Rejected+i.Released+i.Modified), s.now)
 		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
-		case idle < stuckLimit, s.embedded: // only the broker knows how slow its consumers may be
+		case s.blocked.Slow, s.embedded: // only the broker knows how slow its consumers may be
 		case l.out != nil && ofQueue && (i.Peer != 0 || !firstPhase): // a link route or waypoint hides the consumer from the broker
 			raise(s.blame(problem.ConsumerIdle, problem.Warning, "Address %s: %s", name, text))
 		case l.out != nil && (s.external || i.Peer != 0 || !firstPhase): // a broker keeps the other messages
