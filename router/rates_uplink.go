@@ -65,6 +65,9 @@ func (lc *lockedConn) limitExplainsWait(out *outLink) bool {
 
 // awaitsRateLimit is limitExplainsWait for a caller that holds no lock.
 func (out *outLink) awaitsRateLimit() bool {
+	if !out.isRateLimited() {
+		return false
+	}
 	lc := out.conn.lock()
 	defer lc.unlock()
 	return lc.limitExplainsWait(out)
