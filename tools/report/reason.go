@@ -27,7 +27,6 @@ type reason struct {
 	relay     bool         // the connection leads to another router, which knows the real cause
 	keepOpen  bool         // closing the connection would affect other clients, or would not help
 	isSlow    bool         // the link has not waited without progress for long enough to count as stuck
-	isPartial bool         // some router did not answer, so the cause may be out of sight
 	mayBeOver bool         // the reason is a listed problem that may have ended; see useAsRecent
 }
 

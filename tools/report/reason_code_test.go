@@ -7,7 +7,7 @@ import "testing"
 func TestUnknownCodeRanksAfterKnownCodes(t *testing.T) {
 	checkOrder := func(first, second reason) {
 		t.Helper()
-		d := diagnosis{reasons: []reason{second, first}, addressState: &addressState{}}
+		d := diagnosis{net: &snapshot{}, reasons: []reason{second, first}, addressState: &addressState{}}
 		d.conclude()
 		if got := d.reasons[0].code; got != first.code {
 			t.Errorf("%s ranks before %s", got, first.code)

@@ -11,8 +11,9 @@ import (
 
 // A hidingRule says that a reason is omitted beside another, which explains it or says the same more exactly.
 type hidingRule struct {
-	cause, symptom func(reason) bool
-	sameClient     bool // both must name one connection
+	cause, symptom  func(reason) bool
+	sameClient      bool // both must name one connection
+	needsAllRouters bool // the symptom may have another cause at a router that did not answer
 }
 
 func withCode(codes ...reasonCode) func(reason) bool {
@@ -37,7 +38,7 @@ var hidingRules = []hidingRule{
 	}},
 	// Messages queue up on the whole path to a slow consumer, and a link on that path may settle nothing for more than 30 s.
 	{cause: func(r reason) bool { return r.isSlow && r.connection != "" && !r.relay },
-		symptom: func(r reason) bool { return isStall(r) && (r.connection == "" || r.relay) && !r.isPartial }},
+		symptom: func(r reason) bool { return isStall(r) && (r.connection == "" || r.relay) }, needsAllRouters: true},
 	// A broker's finding replaces the vaguer reason that a router gives for the same.
 	{cause: ofKind(problem.NoConsumer), symptom: func(r reason) bool { return r.kind == "" && r.reporter != nil && r.awaitsConsumer() }},
 	{cause: ofKind(problem.ConsumerBlocks), symptom: isStall, sameClient: true},
@@ -47,10 +48,13 @@ var hidingRules = []hidingRule{
 	{cause: withCode(codeNoLeader, codeNotConnected), symptom: func(r reason) bool { return r.awaited != "" }},
 }
 
-// withoutSymptoms returns the reasons that no rule hides.
-func withoutSymptoms(all []reason) []reason {
+// withoutSymptoms returns the reasons that no rule hides. isPartial says that some router did not answer.
+func withoutSymptoms(all []reason, isPartial bool) []reason {
 	kept := slices.Clone(all)
 	for _, rule := range hidingRules {
+		if rule.needsAllRouters && isPartial {
+			continue
+		}
 		client := func(r reason) (key [2]string) {
 			if rule.sameClient {
 				key = [2]string{r.router, r.connection}
@@ -70,7 +74,7 @@ func withoutSymptoms(all []reason) []reason {
 
 // conclude ends a diagnosis. It leaves the reasons with the root cause first, and without symptoms and duplicates.
 func (d *diagnosis) conclude() {
-	ranked := withoutSymptoms(d.reasons)
+	ranked := withoutSymptoms(d.reasons, len(d.net.missing) > 0)
 	slices.SortStableFunc(ranked, func(a, b reason) int {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.severity, b.severity))
 	})

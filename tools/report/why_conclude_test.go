@@ -27,7 +27,6 @@ func TestWhichReasonHidesWhich(t *testing.T) {
 		"saturation, exchange's loss":       {reported(codeSaturated, "9"), reason{code: codeUnmatched}, false},
 		"slow consumer, stalled path":       {reason{code: codeUnsettled, connection: "1", isSlow: true}, reported(codeUnsettled, ""), true},
 		"slow consumer, stalled consumer":   {reason{code: codeUnsettled, connection: "1", isSlow: true}, reported(codeUnsettled, "2"), false},
-		"slow consumer, unseen router":      {reason{code: codeUnsettled, connection: "1", isSlow: true}, reason{code: codeUnsettled, isPartial: true}, false},
 		"no consumer, twice":                {found(problem.NoConsumer, codeNoConsumer, ""), reported(codeNoConsumer, ""), true},
 		"blocking consumer, itself":         {found(problem.ConsumerBlocks, codeUnsettled, "1"), reported(codeUnsettled, "1"), true},
 		"blocking consumer, another":        {found(problem.ConsumerBlocks, codeUnsettled, "1"), reported(codeUnsettled, "2"), false},
@@ -41,10 +40,17 @@ func TestWhichReasonHidesWhich(t *testing.T) {
 			want = want[:1]
 		}
 		for _, all := range [][]reason{{c.cause, c.other}, {c.other, c.cause}} {
-			got := withoutSymptoms(all)
+			got := withoutSymptoms(all, false)
 			if len(got) != len(want) || !slices.Contains(got, c.cause) {
 				t.Errorf("%s: %v remain, want %v", name, got, want)
 			}
 		}
+	}
+}
+
+func TestSlowConsumerHidesNoStallWhileARouterIsMissing(t *testing.T) {
+	all := []reason{{code: codeUnsettled, connection: "1", isSlow: true}, {code: codeUnsettled}}
+	if got := withoutSymptoms(all, true); !slices.Equal(got, all) {
+		t.Errorf("%v remain, want %v", got, all)
 	}
 }

@@ -25,7 +25,7 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 		{"no clients", nil, nil, "no-sender "},
 	}
 	for _, tt := range tests {
-		q := diagnosis{address: "a", reasons: tt.reasons, addressState: &addressState{links: tt.ends}}
+		q := diagnosis{net: &snapshot{}, address: "a", reasons: tt.reasons, addressState: &addressState{links: tt.ends}}
 		q.explainMissingEnd()
 		q.conclude()
 		if got := string(q.reasons[0].code) + " " + q.reasons[0].connection; got != tt.want {
