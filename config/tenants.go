@@ -144,7 +144,7 @@ func (t *tenantCheck) checkNesting() {
 // checkQueue finds a queue, subscription or template that sends a tenant's messages to another tenant.
 func (t *tenantCheck) checkQueue(e *Entity) {
 	owner := t.tenantOf(queueOrPrefix(e))
-	for _, attribute := range []string{"deadLetterAddress", "expiryAddress", "forwardTo"} {
+	for _, attribute := range DestinationAttributes {
 		if other := t.tenantOf(e.Str(attribute)); owner != "" && other != "" && other != owner {
 			t.warn(e, attribute, "messages of tenant '%s' go to a queue of tenant '%s'", owner, other)
 		}

@@ -333,7 +333,7 @@ func checkTenantQueue(k *entityKind, req *Request) *statusError {
 		case slices.Contains(sharedQueueSettings, name):
 			return &statusError{statusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
 		case name == "deadLetterAddress" && value == queue.NoDeadLetters:
-		case name == "name", name == "deadLetterAddress", name == "expiryAddress", name == "forwardTo":
+		case name == "name", slices.Contains(config.DestinationAttributes, name):
 			return checkOwnAddress(req, name, value)
 		}
 		return nil

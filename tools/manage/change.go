@@ -66,7 +66,7 @@ func (t *Task) creation(agent *client.Agent, notes io.Writer) change {
 // namesAddress reports whether an attribute of a queue or topic relates it to another address.
 func namesAddress(e client.Entry) bool {
 	text, _ := e.Value.(string)
-	return text != "" && slices.Contains([]string{"deadLetterAddress", "expiryAddress", "forwardTo"}, e.Key)
+	return text != "" && slices.Contains(config.DestinationAttributes, e.Key)
 }
 
 // update returns the change of update.
