@@ -2,9 +2,12 @@ package testbed
 
 import (
 	"bytes"
+	"fmt"
+	"net"
 	"sync"
 	"time"
 
+	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -64,6 +67,46 @@ func (t *Simulation) SlowDown(r *Router, delay time.Duration) {
 	t.Network.Delay(func(from, to string) bool {
 		return simnet.Around(r.ID)(from, to) && !simnet.Around(ClientHost)(from, to)
 	}, delay)
+}
+
+// RelayHost is the host of the ports that [Simulation.WithoutCapability] returns.
+const RelayHost = "relay"
+
+// WithoutCapability returns a port that leads to another, and hides every capability with that prefix in both directions.
+func (t *Simulation) WithoutCapability(to int, prefix string) int {
+	port, host := t.FreePort(), t.Network.Host(RelayHost)
+	listener, err := host.Listen(fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(host.Crash)
+	relay := func(from, to net.Conn) {
+		defer to.Close()
+		for buffer := make([]byte, 1<<16); ; {
+			size, err := from.Read(buffer)
+			if err != nil {
+				return
+			}
+			rig.HideCapability(buffer[:size], prefix)
+			to.Write(buffer[:size])
+		}
+	}
+	go func() {
+		for {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			far, err := t.Dial(to)
+			if err != nil {
+				near.Close()
+				continue
+			}
+			go relay(near, far)
+			go relay(far, near)
+		}
+	}()
+	return port
 }
 
 // Nothing is the end of a fault that needs no repair.

@@ -2,9 +2,7 @@ package distance
 
 import (
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -52,37 +50,6 @@ func TestRequestBesideCompressedBulk(t *testing.T) {
 	}
 }
 
-// withoutCapability returns a port that leads to another, and hides a capability in both directions.
-func withoutCapability(t *Simulation, to int, capability string) int {
-	port := t.FreePort()
-	ln, err := t.Network.Host("relay").Listen(fmt.Sprint("127.0.0.1:", port))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { ln.Close() })
-	relay := func(w io.WriteCloser, r net.Conn) {
-		defer w.Close()
-		for b := make([]byte, 1<<16); ; {
-			n, err := r.Read(b)
-			if err != nil {
-				return
-			}
-			rig.HideCapability(b[:n], capability)
-			w.Write(b[:n])
-		}
-	}
-	go func() {
-		near, err := ln.Accept()
-		if err != nil {
-			return
-		}
-		far, _ := t.Dial(to)
-		go relay(near, far)
-		relay(far, near)
-	}()
-	return port
-}
-
 func TestCompressionIsNegotiated(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -104,7 +71,7 @@ func TestCompressionIsNegotiated(t *testing.T) {
 					connector["websocketPath"] = "/"
 				}
 				if c.older {
-					connector["port"] = withoutCapability(t, port, "qd.deflate")
+					connector["port"] = t.WithoutCapability(port, "qd.deflate")
 				}
 				site.Sections = append(site.Sections, Section("connector", connector))
 				Start(hub, site)
@@ -144,7 +111,7 @@ func TestShortHeadsAreNegotiated(t *testing.T) {
 					connector["websocketPath"] = "/"
 				}
 				if c.older {
-					connector["port"] = withoutCapability(t, port, rig.ShortHeads)
+					connector["port"] = t.WithoutCapability(port, rig.ShortHeads)
 				}
 				site.Sections = append(site.Sections, Section("connector", connector))
 				Start(hub, site)

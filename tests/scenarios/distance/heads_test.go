@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/internal/testkit/testsize"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -22,7 +23,7 @@ func TestShortHeadsDoNotDelayARequestBesideBulk(t *testing.T) {
 		for _, size := range testsize.Pick([]int{100, 300}, []int{30, 100, 200, 300, 400, 1000, 3000}) {
 			t.Run(fmt.Sprintf("%d kbit/%d bytes", l.kbits, size), func(t *testing.T) {
 				t.Parallel()
-				plainTook, plainRate := requestBesideBulk(t, l, size, "qd.short-heads")
+				plainTook, plainRate := requestBesideBulk(t, l, size, rig.ShortHeads)
 				took, rate := requestBesideBulk(t, l, size, "no such capability")
 				// The margin is for the requests that a packet boundary happens to split.
 				if took > plainTook+plainTook/70 || rate < plainRate {
@@ -38,9 +39,9 @@ func TestShortHeadsDoNotDelayARequestBesideBulk(t *testing.T) {
 func requestBesideBulk(t *testing.T, l line, size int, hidden string) (took time.Duration, rate float64) {
 	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
 		n := &sites{Simulation: t, centre: Interior(t, "C")}
-		port := withoutCapability(t, n.centre.Listen(Attributes{"role": "edge"}), hidden)
+		port := t.WithoutCapability(n.centre.Listen(Attributes{"role": "edge"}), hidden)
 		n.site = Edge(t, "S", Section("connector", Attributes{"role": "edge", "port": port}))
-		l.impose(t, simnet.Between("relay", "S"))
+		l.impose(t, simnet.Between(RelayHost, "S"))
 		Start(n.centre, n.site)
 		n.sink(n.centre, "quiet")
 		time.Sleep(10 * time.Second)
