@@ -38,11 +38,13 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 		limits         queue.Definition // the topic's maxSize, and what happens at that limit
 		lastSize       int              // replaces size for the last message
 		isLossy        bool             // the subscriptions without a consumer miss a message
+		acknowledges   bool             // the consumer accepts each message, instead of taking it presettled
 		least, most    int              // the publishes that are accepted before the first delivery
 	}{
 		"a lone message":            {messages: 1, most: 1},
 		"a short burst":             {messages: 10, least: 10, most: 10},
 		"a backlog":                 {messages: 100, least: 32, most: 64},
+		"an acknowledging consumer": {messages: 100, acknowledges: true, least: 32, most: 64},
 		"a small subscription":      {messages: 30, maxCount: 30, most: 29},
 		"a small quota":             {messages: 15, size: 2000, userMemory: 4 << 20, most: 6},
 		"a short time to live":      {messages: 30, ttl: 5000, most: 5},
@@ -61,7 +63,11 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 				mustSucceed(t, b.Declare(large))
 				declared := queue.Subscription{Topic: "large", Name: "all", Durable: true, Shared: true, Declared: true}
 				mustSucceed(t, b.SubscribeAndForward("", "large::all", declared, queue.Forward{}))
-				r.send(credit(r.consumeSettled("u", "large"), 0, 1000))
+				if c.acknowledges {
+					r.send(credit(r.consume("u", "large", "", ""), 0, 1000))
+				} else {
+					r.send(credit(r.consumeSettled("u", "large"), 0, 1000))
+				}
 				for range 60 {
 					r.consume("u", "large", "", "")
 				}
@@ -93,6 +99,9 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 						}
 						if body, _ := text(t, payload); body != bodyOf(delivered) {
 							t.Fatalf("got the message %.10v, want %d", body, delivered)
+						}
+						if c.acknowledges {
+							r.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: p.DeliveryID.V, Settled: true, State: amqp.StateAccepted})
 						}
 						delivered++
 					}
