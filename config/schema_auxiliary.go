@@ -142,7 +142,7 @@ var auxiliaryTypes = []EntityType{
 			{Name: "where", Type: String, Wire: "string", Nullable: true, Head: "where",
 				Description: "configured host:port of the listener or connector"},
 			{Name: "forgotten", Type: Boolean, Wire: "boolean", Nullable: true,
-				Description: "for a router that was lost or has left: whether its brokers have been forgotten since, or its site is retired"},
+				Description: "for a router that was lost or has left: whether its brokers have been forgotten since. If its site is retired, they may also have been forgotten earlier"},
 		},
 	},
 }
