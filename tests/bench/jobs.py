@@ -4,10 +4,8 @@ This is the part "jobs" of queues.py; docs/reference/details/performance.md desc
 """
 
 import signal
-import statistics
 import subprocess
 import tempfile
-import time
 import urllib.request
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -17,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 import peers
-from lines import Result, cpu_of_children
+from stopwatch import Result, medians, time_job
 
 # The smaller size of each group of jobs. The larger is ten times that.
 MESSAGES = 30_000
@@ -38,10 +36,6 @@ class Router:
     def start(cls, host: peers.Host, program: Path, more: list[peers.Section]) -> "Router":
         return cls(host, program, *peers.serve_qdrouter(host, program, "bench", more))
 
-    def cpu(self) -> float:
-        """Return the seconds of the process's CPU clock, whose id Linux derives from the pid."""
-        return time.clock_gettime((~self.pid << 3) | 2)
-
     def command(self, tool: str, *arguments: object) -> list[str]:
         bus = "-b", f"127.0.0.1:{self.port}", "-t100"
         return [str(part) for part in (self.program.with_name(tool), *bus, *arguments)]
@@ -55,10 +49,7 @@ class Router:
         return partial(peers.run, peers.BIN / "amqpload", *options, f"127.0.0.1:{self.port}", address)
 
     def time(self, job: Callable[[], object]) -> Result:
-        start, used, served = time.monotonic(), cpu_of_children(), self.cpu()
-        job()
-        seconds = time.monotonic() - start
-        return Result(seconds, cpu_of_children() - used, self.cpu() - served)
+        return time_job(self.pid, job)
 
 
 def deep_queue(host: peers.Host, program: Path, count: int) -> Iterator[tuple[str, Result]]:
@@ -138,11 +129,9 @@ def compare(runs: int, scale: float, other: str) -> None:
         print(f"{'':34}{f'{small:,} {noun}':>24}{f'{10 * small:,} {noun}':>24}")
         for job, series in results.items():
             for build in builds:
-                print(f"{job:28} {build:5}" + "".join(f"{medians(series[build, n]):>24}" for n in (small, 10 * small)))
+                print(f"{job:28} {build:5}" + "".join(f"{cell(series[build, n]):>24}" for n in (small, 10 * small)))
 
 
-def medians(series: list[Result]) -> str:
-    seconds = statistics.median(r.seconds for r in series)
-    tool = statistics.median(r.tool_cpu for r in series)
-    served = statistics.median(r.router_cpu for r in series)
+def cell(series: list[Result]) -> str:
+    seconds, tool, served = medians(series)
     return f"{1000 * seconds:,.0f} ({1000 * tool:,.0f}, {1000 * served:,.0f})"

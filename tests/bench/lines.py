@@ -6,12 +6,8 @@ This is the part "lines" of queues.py; docs/reference/details/performance.md des
 import filecmp
 import itertools
 import json
-import os
-import resource
-import statistics
 import subprocess
 import tempfile
-import time
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -20,29 +16,13 @@ from pathlib import Path
 
 import distance
 import peers
+from stopwatch import Result, medians, time_job
 
 # The number of lines, and the bytes of each.
 INPUTS = ((10_000, 100), (100_000, 100), (1_000, 100_000))
 # The numbers of queues to create, and the round trips to the router in milliseconds.
 QUEUES = (1_000, 10_000)
 TRIPS = (0, 80)
-
-
-@dataclass(frozen=True)
-class Result:
-    seconds: float
-    tool_cpu: float  # seconds
-    router_cpu: float  # seconds
-
-
-def cpu_of_children() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
-
-
-def cpu_of(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 @dataclass(frozen=True)
@@ -59,14 +39,9 @@ class Bench:
         return self.host.folder / "output"
 
     def run(self, source: Path, arguments: str) -> Result:
-        command = (self.tool, "-b", f"127.0.0.1:{self.port}", "-t60")
+        command = (str(self.tool), "-b", f"127.0.0.1:{self.port}", "-t60", *arguments.split())
         with source.open() as stdin, self.output.open("w") as stdout:
-            start, used, served = time.monotonic(), cpu_of_children(), cpu_of(self.pid)
-            subprocess.run(
-                (*command, *arguments.split()), stdin=stdin, stdout=stdout, check=True
-            )
-        seconds = time.monotonic() - start
-        return Result(seconds, cpu_of_children() - used, cpu_of(self.pid) - served)
+            return time_job(self.pid, lambda: subprocess.run(command, stdin=stdin, stdout=stdout, check=True))
 
 
 @contextmanager
@@ -120,9 +95,7 @@ def compare(runs: int, scale: float, other: str) -> None:
             for job, result in measure(router, scale).items():
                 results[job, build].append(result)
     for (job, build), series in sorted(results.items()):
-        seconds = statistics.median(r.seconds for r in series)
-        tool = statistics.median(r.tool_cpu for r in series)
-        served = statistics.median(r.router_cpu for r in series)
+        seconds, tool, served = medians(series)
         print(
             f"{job:38} {build:5} {seconds:6.2f} s; "
             f"CPU of the tool {tool:5.2f} s, of the router {served:5.2f} s"
