@@ -359,25 +359,28 @@ def install_nats() -> None:
     run("go", "build", "-C", HERE / "natsload", "-o", f"{INSTALLED}/", ".", "tool")
 
 
-def serve_nats(host: Host, settings: str) -> tuple[str, int]:
-    """Start nats-server with these JetStream settings, and return its name and port."""
+def serve_nats(host: Host, settings: str) -> tuple[str, int, int]:
+    """Start nats-server with these JetStream settings, and return its name, port and process group."""
     install_nats()
     server, port = INSTALLED / "nats-server", free_port()
     config = f'listen: "127.0.0.1:{port}"\njetstream {{\nstore_dir: "{host.folder}"\n{settings}\n}}\n'
-    host.serve(port, server, "-c", host.write("nats.conf", config))
+    group = host.serve(port, server, "-c", host.write("nats.conf", config))
     version = run(server, "--version").split()[-1].removeprefix("v")
-    return f"JetStream {version}", port
+    return f"JetStream {version}", port, group
 
 
 def start_jetstream(host: Host) -> Broker:
-    name, port = serve_nats(host, "")
-    return Broker(name, "no (every 2 minutes)", port, (INSTALLED / "natsload",))
+    name, port, group = serve_nats(host, "")
+    load = (INSTALLED / "natsload",)
+    return Broker(name, "no (every 2 minutes)", port, load, groups=(group,))
 
 
 def start_synced_jetstream(host: Host) -> Broker:
-    name, port = serve_nats(host, "sync_interval: always")
+    name, port, group = serve_nats(host, "sync_interval: always")
     load = (INSTALLED / "natsload",)
-    return Broker(f"{name}, sync always", "yes", port, load, kinds=("durable",))
+    return Broker(
+        f"{name}, sync always", "yes", port, load, kinds=("durable",), groups=(group,)
+    )
 
 
 PEERS: dict[str, Callable[[Host], Broker]] = {

@@ -1,11 +1,12 @@
 #!/usr/bin/python3
 """Measure the router's own queues and print the results.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [replicated] [cloud] [patterns] [fanout] [retained] [lines] [jobs] [autolinks] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size] [sizing]
+usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [replicated] [cloud] [patterns] [fanout] [costs] [retained] [lines] [jobs] [autolinks] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size] [sizing]
 
 "make bench-queues" builds what it needs. The part compare measures the queues beside other brokers, replicated three nodes beside
 RabbitMQ, and fanout a topic; see peers.py. The part patterns measures what applications do; see applications.py.
 The part cloud measures three nodes with slow syncs and a distance between them; see cloud.py.
+The part costs measures the CPU time of a lone durable send, and of topics with many subscriptions; see costs.py.
 The part retained measures a new subscriber of a topic with retained values; see retained.py.
 The part lines measures qdmanage send, receive and create --stdin; see lines.py.
 The part jobs measures an operator's jobs at two sizes; see jobs.py.
@@ -16,7 +17,7 @@ queue and the code of the broker take; the memory of connections, links, queues 
 """
 import argparse, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
 
-import applications, autolinks as external, cloud as distant, jobs as operations, lines as tools, peers, retained as values, sizing as footprint
+import applications, autolinks as external, cloud as distant, costs as expense, jobs as operations, lines as tools, peers, retained as values, sizing as footprint
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 BIN = os.path.join(HERE, '../../bin')
@@ -143,6 +144,10 @@ def patterns(a):
 
 def fanout(a):
     peers.fan_out(a.runs, a.scale)
+
+
+def costs(a):
+    expense.compare(a.runs, a.scale, a.other)
 
 
 def lines(a):
@@ -367,11 +372,11 @@ def sites(a):
 
 
 def main():
-    parts = {part.__name__: part for part in (compare, replicated, cloud, patterns, fanout, retained, lines, jobs, autolinks, latency, alone, network, cluster, failover, joining, sites, size, sizing)}
+    parts = {part.__name__: part for part in (compare, replicated, cloud, patterns, fanout, costs, retained, lines, jobs, autolinks, latency, alone, network, cluster, failover, joining, sites, size, sizing)}
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')
-    p.add_argument('--other', default='', help='another qdrouterd, which the parts network, replicated, cloud, patterns, lines and jobs measure in alternating runs')
+    p.add_argument('--other', default='', help='another qdrouterd, which the parts network, replicated, cloud, patterns, costs, lines and jobs measure in alternating runs')
     p.add_argument('--case', action='append', type=distant.parse_case, metavar='LEADER,FOLLOWERS,TRIP',
                    help='for the part cloud: the sync times and the round trip in ms (default: 10,10,1); may be repeated')
     p.add_argument('--no-rabbitmq', action='store_true', help='leave RabbitMQ out of the part cloud')

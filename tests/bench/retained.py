@@ -31,7 +31,7 @@ def load_qdrouter(host: peers.Host, count: int) -> str:
 
 
 def load_jetstream(host: peers.Host, count: int) -> str:
-    _, port = peers.serve_nats(host, "")
+    _, port, _ = peers.serve_nats(host, "")
     load = (peers.INSTALLED / "natsload", f"-count={count}", "-deadline=5m")
     return peers.run(*load, "-retained", f"127.0.0.1:{port}", "retained")
 

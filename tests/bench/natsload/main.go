@@ -25,14 +25,15 @@ var (
 	durable   = flag.Bool("durable", false, "use file storage instead of memory storage")
 	unsettled = flag.Int("unsettled", 250, "maximum number of unacknowledged publishes")
 	credit    = flag.Int("credit", 1000, "maximum number of messages that the consumer prefetches")
+	receivers = flag.Int("receivers", 1, "number of consumers, each with its own connection; each gets every message")
 	deadline  = flag.Duration("deadline", 120*time.Second, "fail after this long")
 )
 
 func main() {
 	log.SetFlags(0)
 	flag.Parse()
-	if flag.NArg() != 2 || min(*count, *unsettled, *credit) < 1 || *size < 0 {
-		log.Fatal("usage: natsload [flags] HOST:PORT STREAM; -count, -unsettled and -credit must be positive, and -size not negative")
+	if flag.NArg() != 2 || min(*count, *unsettled, *credit, *receivers) < 1 || *size < 0 {
+		log.Fatal("usage: natsload [flags] HOST:PORT STREAM; -count, -unsettled, -credit and -receivers must be positive, and -size not negative")
 	}
 	if *steady || *request {
 		serveInput(flag.Arg(0), flag.Arg(1))
@@ -47,26 +48,16 @@ func main() {
 		log.Fatal(err)
 	}
 	json.NewEncoder(os.Stdout).Encode(map[string]any{
-		"status": "complete", "accepted": *count, "received": *count,
+		"status": "complete", "accepted": *count, "received": *count * *receivers,
 		"seconds": elapsed.Seconds(), "msgs_per_s": float64(*count) / elapsed.Seconds(),
 	})
 }
 
-// run returns the time from the first publish until the server has acknowledged all messages and the consumer has received them.
+// run returns the time from the first publish until the server has acknowledged all messages and the consumers have received them.
 func run(server, stream string) (time.Duration, error) {
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
 	time.AfterFunc(*deadline, func() { fail(fmt.Errorf("not complete after %v", *deadline)) })
-
-	receiver, err := connect(server)
-	if err != nil {
-		return 0, err
-	}
-	defer receiver.Conn().Close() // flushes the last acknowledgements
-	consumed, err := consume(ctx, fail, receiver, stream)
-	if err != nil {
-		return 0, err
-	}
 
 	window := make(chan struct{}, *unsettled) // one element for each unacknowledged publish
 	sender, err := connect(server,
@@ -77,6 +68,23 @@ func run(server, stream string) (time.Duration, error) {
 		return 0, err
 	}
 	defer sender.Conn().Close()
+	if err := createStream(ctx, sender, stream); err != nil {
+		return 0, err
+	}
+
+	var consumed []<-chan struct{}
+	for i := range *receivers {
+		receiver, err := connect(server)
+		if err != nil {
+			return 0, err
+		}
+		defer receiver.Conn().Close() // flushes the last acknowledgements
+		done, err := consume(ctx, fail, receiver, stream, fmt.Sprint("natsload", i))
+		if err != nil {
+			return 0, err
+		}
+		consumed = append(consumed, done)
+	}
 
 	body := make([]byte, *size)
 	start := time.Now()
@@ -90,7 +98,7 @@ func run(server, stream string) (time.Duration, error) {
 			return 0, fmt.Errorf("publish: %w", err)
 		}
 	}
-	for _, done := range []<-chan struct{}{sender.PublishAsyncComplete(), consumed} {
+	for _, done := range append(consumed, sender.PublishAsyncComplete()) {
 		select {
 		case <-done:
 		case <-ctx.Done():
@@ -107,19 +115,26 @@ func connect(server string, options ...jetstream.JetStreamOpt) (jetstream.JetStr
 	return jetstream.New(conn, options...)
 }
 
-// consume creates the stream and its consumer. The returned channel is closed when all messages have been received.
-func consume(ctx context.Context, fail context.CancelCauseFunc, js jetstream.JetStream, name string) (<-chan struct{}, error) {
+// createStream creates a stream that keeps each message until all its consumers have acknowledged it.
+func createStream(ctx context.Context, js jetstream.JetStream, name string) error {
 	config := jetstream.StreamConfig{Name: name, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.MemoryStorage}
 	if *durable {
 		config.Storage = jetstream.FileStorage
 	}
-	stream, err := js.CreateOrUpdateStream(ctx, config)
-	if err != nil {
-		return nil, fmt.Errorf("create stream %s: %w", name, err)
+	if *receivers > 1 {
+		config.Retention = jetstream.InterestPolicy
 	}
+	if _, err := js.CreateOrUpdateStream(ctx, config); err != nil {
+		return fmt.Errorf("create stream %s: %w", name, err)
+	}
+	return nil
+}
+
+// consume creates a durable consumer of the stream. The returned channel is closed when it has received all messages.
+func consume(ctx context.Context, fail context.CancelCauseFunc, js jetstream.JetStream, stream, name string) (<-chan struct{}, error) {
 	// As with AMQP link credit, only the prefetch limits the consumer.
-	consumer, err := stream.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{
-		Durable: "natsload", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1})
+	consumer, err := js.CreateOrUpdateConsumer(ctx, stream, jetstream.ConsumerConfig{
+		Durable: name, AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1})
 	if err != nil {
 		return nil, fmt.Errorf("create consumer: %w", err)
 	}
