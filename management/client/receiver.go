@@ -64,7 +64,7 @@ func (r *Receiver) Await(ctx context.Context) (messages [][]byte, err error) {
 // none, it waits until the router has confirmed that none is in flight, or until ctx ends.
 func (r *Receiver) Withdraw(ctx context.Context) (messages [][]byte) {
 	r.whileAttached(func() {
-		r.link.peerHasNoCredit = false
+		r.link.isRevoked, r.link.peerHasNoCredit = true, false
 		r.link.link.Allow(0, true)
 	})
 	r.conn.wire.await(ctx, r.link, func() bool {
@@ -95,6 +95,7 @@ func (r *Receiver) Accept(n int) {
 // as a delivery attempt (QUEUE 3.6).
 func (r *Receiver) Close() {
 	r.whileAttached(func() {
+		r.link.isRevoked = true
 		r.link.link.Allow(0, false) // or the released messages would be delivered here again
 		r.conn.wire.conn.Prepare()
 		r.settle(len(r.link.arrived), amqp.StateReleased)

@@ -51,6 +51,7 @@ type localLink struct {
 	isStored        bool   // the link is attached to a queue or topic; see ShowsStore
 	arrived         []delivery
 	backlog         int   // the bytes in arrived
+	isRevoked       bool  // the receiver wants no further message
 	peerHasNoCredit bool  // according to the router's last flow
 	err             error // why the link ended
 }

@@ -75,7 +75,7 @@ func (g frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, _ uint32) {
 func (g frameHandler) SessionFlow(*amqp.Session) {}
 
 // Transfer reassembles messages from transfer frames, and queues complete ones on their link. It drops an aborted delivery and
-// replaces its credit.
+// replaces its credit, unless the receiver has revoked its credit.
 func (g frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	e, ours := l.Owner.(*localLink)
 	if !ours {
@@ -93,7 +93,9 @@ func (g frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if t.Aborted { // an aborted delivery still uses up its credit
-		l.Grant(1)
+		if !e.isRevoked {
+			l.Grant(1)
+		}
 		return nil
 	}
 	e.sizeHint = len(d.message) + len(d.message)/16
