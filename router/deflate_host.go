@@ -62,7 +62,8 @@ func (lc *lockedConn) wireSize(written int) int {
 }
 
 // inputFromRouter implements Input for a peer router, which may switch from plain frames to
-// compressed blocks, or shorten its frames.
+// compressed blocks, or shorten its frames. A shortened frame never shares a read with the peer's open,
+// because it is a transfer, which needs credit that is granted after the open.
 func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 	if c.reader.inflater != nil {
 		return c.inputBlocks(buf)

@@ -192,7 +192,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	return in.withProgress(b)
 }
 
-// withProgress returns a copy of the reason b in which Slow is set for the sender. It returns b
+// withProgress returns a copy of the reason b whose Slow reflects the sender's progress. It returns b
 // itself if that is not about a wait for credit or settlement.
 func (in *inLink) withProgress(b *Blocked) *Blocked {
 	if b.Code != codeNoCredit && b.Code != codeUnsettled {

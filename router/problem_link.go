@@ -16,6 +16,9 @@ const minRejections = 5
 // stuckLimit is how long a blocked link must make no progress to count as stuck, and not as busy.
 const stuckLimit = 30 * time.Second
 
+// A linkWatch measures how long a link has been blocked, and how long it has waited for more of an incomplete message.
+type linkWatch struct{ blockage, chunks problem.Watch }
+
 // detectLinkProblems raises the problems that block this router's clients and external brokers. If
 // the cause is at another router or in an embedded broker, that router or broker raises the problem
 // instead.
@@ -48,8 +51,8 @@ type suspectLink struct {
 	arrived            uint32
 }
 
-// inspect reads a link's state and reports whether the link may have a problem. It creates
-// l.chunkWatch for a suspect link, and clears it for a healthy link.
+// inspect reads a link's state and reports whether the link may have a problem. It creates l.watch
+// for a suspect link, and clears it for a healthy link.
 func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	s = suspectLink{l: l, now: time.Duration(q.now)}
 	if l.in != nil {
@@ -64,11 +67,11 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	suspect = s.blocked != nil || s.awaited != nil || s.mayHaveConsumerProblem()
 	l.conn.unlock()
 	if !suspect {
-		l.chunkWatch = nil
+		l.watch = nil
 		return s, false
 	}
-	if l.chunkWatch == nil {
-		l.chunkWatch = &problem.Watch{}
+	if l.watch == nil {
+		l.watch = &linkWatch{}
 	}
 	s.info = l.info(q.now)
 	s.key = address.Key(s.info.OwningAddr)
@@ -124,10 +127,10 @@ func (s *suspectLink) judgeConsumer(raise problem.Raise) {
 // nothing else blocks the receiver's link.
 func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 	if s.awaited == nil || s.blocked != nil {
-		*s.l.chunkWatch = problem.Watch{}
+		s.l.watch.chunks = problem.Watch{}
 		return
 	}
-	idle := s.l.chunkWatch.Unchanged(s.arrived, s.now)
+	idle := s.l.watch.chunks.Unchanged(s.arrived, s.now)
 	if idle < stuckLimit {
 		return
 	}
@@ -144,6 +147,7 @@ func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	l, i, name := s.l, &s.info, s.key.Text()
 	if s.blocked == nil {
+		l.watch.blockage = problem.Watch{}
 		return
 	}
 	// Omit the advice to forget a broker. Only a tool that sees all routers can tell whether
@@ -165,8 +169,10 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 			blocked(problem.NoReceiver, problem.Warning)
 		}
 	case codeNoCredit, codeUnsettled, codeNotReading, codeDraining:
+		// The link's oldest message may have aged before this blockage, during its upload or an outage.
+		isNew := l.watch.blockage.Unchanged(0, s.now) < stuckLimit
 		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
-		case s.blocked.Slow, s.embedded: // only the broker knows how slow its consumers may be
+		case isNew, s.blocked.Slow, s.embedded: // only the broker knows how slow its consumers may be
 		case l.out != nil && ofQueue && (i.Peer != 0 || !firstPhase): // a link route or waypoint hides the consumer from the broker
 			raise(s.blame(problem.ConsumerIdle, problem.Warning, "Address %s: %s", name, text))
 		case l.out != nil && (s.external || i.Peer != 0 || !firstPhase): // a broker keeps the other messages

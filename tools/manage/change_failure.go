@@ -17,7 +17,7 @@ import (
 // element that is neither refused nor unknown has succeeded.
 type listFailure struct {
 	first            int   // the first element that has not succeeded
-	err              error // why the element first has not succeeded
+	err              error // the error of that first element
 	sent             int
 	refused, unknown []int // in ascending order
 }
