@@ -50,7 +50,7 @@ type Blocked struct {
 	// User is the peer that Text names, in the form of queuelink.User; "" = none. Only the peer's own
 	// tenant and the operators may read such a text.
 	User string
-	// Slow says that the link does not count as stuck, because it has recently made progress or begun to wait; see settleRate.isSlow.
+	// Slow says that the link does not count as stuck, because it has recently made progress or begun to wait; see link_progress.go.
 	Slow bool
 }
 
@@ -203,7 +203,7 @@ func (in *inLink) withProgress(b *Blocked) *Blocked {
 	if in.first != nil {
 		waitingSince = int64(in.first.arrivedAt) * 1e9
 	}
-	judged.Slow = in.counts.rate.isSlow(waitingSince, in.conn.r.now())
+	judged.Slow = in.counts.progress.isSlow(waitingSince, in.conn.r.now())
 	return &judged
 }
 
@@ -458,7 +458,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 		oldestAt = sentAt
 	}
-	isSlow := out.counts.rate.isSlow(int64(oldestAt)*1e9, lc.r.now())
+	isSlow := out.counts.progress.isSlow(int64(oldestAt)*1e9, lc.r.now())
 	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
 	isRateLimited := queued > 0 && lc.limitExplainsWait(out)
 	a, qe := out.addr, out.queueEnd

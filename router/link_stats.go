@@ -3,7 +3,6 @@ package router
 import (
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"qdrouter/amqp"
 )
@@ -19,21 +18,18 @@ func (out *outLink) countIngressRouter(router int) {
 // linkCounts holds the statistics of a link.
 type linkCounts struct {
 	LinkCounts
-	rate settleRate
+	rate     settleRate
+	progress linkProgress
 }
 
 // settleRate counts settlements per second over the last five whole seconds (RT 6.1).
 type settleRate struct {
 	second  uint32
 	buckets [6]uint32
-	idleAt  uint32 // the end of the latest second with a settlement that the window has left behind; 0 = none
 }
 
 // advance moves the window to now and clears the buckets that it passes.
 func (s *settleRate) advance(now uint32) {
-	if s.second != now && s.buckets[s.second%uint32(len(s.buckets))] > 0 {
-		s.idleAt = s.second + 1
-	}
 	for n := 0; s.second != now && n < len(s.buckets); n++ {
 		s.second++
 		if now-s.second >= uint32(len(s.buckets)) {
@@ -57,17 +53,6 @@ func (s *settleRate) isRecent(now uint32) bool {
 	s.advance(now)
 	n := uint32(len(s.buckets))
 	return s.buckets[now%n]+s.buckets[(now+n-1)%n] > 0
-}
-
-// isSlow reports whether a blocked link is only slow, and not stuck: within stuckLimit, it has begun to
-// wait, or had a settlement that counts towards the rate. A released or modified message is no progress,
-// because it must be delivered again. Both times are in nanoseconds on the router's clock.
-func (s *settleRate) isSlow(waitingSince, now int64) bool {
-	idleAt := s.idleAt
-	if s.buckets[s.second%uint32(len(s.buckets))] > 0 {
-		idleAt = s.second + 1
-	}
-	return time.Duration(now-max(waitingSince, int64(idleAt)*1e9)) < stuckLimit
 }
 
 // perSecond returns the average over the five whole seconds before now, which is in seconds. It
@@ -98,6 +83,11 @@ func (k *linkCounts) countOutcome(code uint64, n, now uint32) {
 	case amqp.CodeModified:
 		k.Modified += uint64(n)
 	}
+	if code == amqp.CodeReleased || code == amqp.CodeModified {
+		k.progress.noteReturned(now)
+	} else {
+		k.progress.noteMoved(now)
+	}
 }
 
 // countPresettled counts one presettled delivery, as dropped unless wanted is set.
@@ -105,6 +95,7 @@ func (k *linkCounts) countPresettled(wanted bool, now uint32) {
 	k.Presettled++
 	if wanted {
 		k.rate.add(1, now)
+		k.progress.noteMoved(now)
 	} else {
 		k.DroppedPresettled++
 	}

@@ -13,9 +13,6 @@ import (
 // everything.
 const minRejections = 5
 
-// stuckLimit is how long a blocked link must make no progress to count as stuck, and not as busy.
-const stuckLimit = 30 * time.Second
-
 // A linkWatch measures how long a link has been blocked, and how long it has waited for more of an incomplete message.
 type linkWatch struct{ blockage, chunks problem.Watch }
 
@@ -169,7 +166,7 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 			blocked(problem.NoReceiver, problem.Warning)
 		}
 	case codeNoCredit, codeUnsettled, codeNotReading, codeDraining:
-		// The link's oldest message may have aged before this blockage, during its upload or an outage.
+		// The link's oldest message may have aged before this blockage, for example during an outage.
 		isNew := l.watch.blockage.Unchanged(0, s.now) < stuckLimit
 		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
 		case isNew, s.blocked.Slow, s.embedded: // only the broker knows how slow its consumers may be

@@ -158,6 +158,7 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		return
 	}
 	s.ended, s.size, s.movedAt = o.last, s.size+o.size(), b.now
+	out.noteStreamMoved(s, b.second)
 	if s.hold != notHeld {
 		lc.reviewHold(o, b)
 	}
@@ -274,6 +275,7 @@ func (lc *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutD
 		lc.releaseStreamBytes(s, n, b)
 		if n > 0 { // on a slow link, no message of the address may end for long
 			s.address.noteLarge(b.now)
+			out.noteStreamMoved(s, b.second)
 		}
 		k.data = k.data[n:]
 		if len(k.data) > 0 || !began {

@@ -147,7 +147,7 @@ func (s *routerState) parseReason(m client.Map) (reason, bool) {
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
 	}
 	if _, why.isSlow = m.Get("slow"); why.isSlow {
-		why.severity, why.hint = severityWarning, "It may only be slow, and counts as stuck once it has accepted or rejected nothing for 30 s."
+		why.severity, why.hint = severityWarning, "It may only be slow, and counts as stuck after 30 s without progress."
 	}
 	if why.code == codeRateLimit || why.code == codeSaturated { // --doctor reports the user or the connection instead of each address
 		why.severity, why.relay = severityNormal, false

@@ -588,38 +588,6 @@ func TestWhoListsAnIdleConsumer(t *testing.T) {
 	}
 }
 
-// MG 18.4: the list and the link's reason agree on whether a consumer with a backlog is stuck.
-func TestConsumerThatOnlyReleasesIsStuck(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		settle  func(*Delivery)
-		isStuck bool
-	}{"accepts": {func(d *Delivery) { Accept(d) }, false}, "releases": {Release, true}} {
-		Simulated(t, name, func(t *Simulation) {
-			a := Interior(t, "A")
-			Start(a)
-			consumer, sender := a.Connect(t).Receiver("plain"), a.Connect(t).Sender(Named, "plain")
-			bodies := Numbers(0, 20)
-			for _, body := range bodies {
-				sender.Send(Text(body))
-			}
-			for _, body := range bodies[:10] {
-				c.settle(consumer.Fetch(body))
-				time.Sleep(10 * time.Second)
-			}
-			all := listed(a)
-			if slices.ContainsFunc(all, func(p problem.Listed) bool { return p.Kind == problem.ConsumerStuck }) != c.isStuck {
-				t.Errorf("the problems are %v, and consumer-stuck should be among them: %v", all, c.isStuck)
-			}
-			if c.isStuck {
-				t.ExpectReport(a, "plain", "no credit", "only be slow")
-			} else {
-				t.ExpectReport(a, "plain", "only be slow", "Not known")
-			}
-		})
-	}
-}
-
 // Router B has no section for the address. Its default agrees with the section of router A, or yields to a multicast one.
 func TestDefaultDistributionIsCompared(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,80 @@
+package problems
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/internal/problem"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// MG 18.4: the list and the link's reason agree on whether a consumer with a backlog is stuck.
+// The sender replaces each message that the consumer settles, so a short pause keeps the backlog young.
+func TestWhichConsumerWithABacklogIsStuck(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		settle  func(*Delivery)
+		pause   time.Duration
+		isStuck bool
+	}{
+		"accepts":                    {func(d *Delivery) { Accept(d) }, 10 * time.Second, false},
+		"settles without an outcome": {func(d *Delivery) { d.Settle(nil) }, 10 * time.Second, false},
+		"releases":                   {Release, 10 * time.Second, true},
+		"releases promptly":          {Release, 2 * time.Second, true},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			a := Interior(t, "A")
+			Start(a)
+			consumer, sender := a.Connect(t).Receiver("plain"), a.Connect(t).Sender(Named, "plain")
+			for range 10 {
+				sender.Send(Text("job"))
+			}
+			for range 100 * time.Second / c.pause {
+				c.settle(consumer.Fetch("job"))
+				sender.Send(Text("job"))
+				time.Sleep(c.pause)
+			}
+			all := listed(a)
+			if slices.ContainsFunc(all, func(p problem.Listed) bool { return p.Kind == problem.ConsumerStuck }) != c.isStuck {
+				t.Errorf("the problems are %v, and consumer-stuck should be among them: %v", all, c.isStuck)
+			}
+			if c.isStuck {
+				t.ExpectReport(a, "plain", "no credit", "only be slow")
+			} else {
+				t.ExpectReport(a, "plain", "only be slow", "Not known")
+			}
+		})
+	}
+}
+
+// MG 18.4: a message that takes 40 s to arrive makes neither its queue nor its consumer stuck.
+func TestSlowUploadIsProgress(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"plain", "stored"} {
+		Simulated(t, address, func(t *Simulation) {
+			a := Interior(t, "A", QueueSection("stored"))
+			Start(a)
+			time.Sleep(time.Minute)
+			consumer, sender := a.Connect(t).Receiver(address), a.Connect(t).Sender(Named, address)
+			consumer.Grant(10)
+			expectHealth := func() {
+				t.ExpectReport(a, "doctor", "checked", "FAIL")
+				if all := listed(a); len(all) > 0 {
+					t.Errorf("the problems are %v", all)
+				}
+			}
+			d := sender.Prepare(Text(strings.Repeat("x", 4<<20)))
+			for i := range 20 {
+				time.Sleep(2 * time.Second)
+				expectHealth()
+				d.SendUpTo(len(d.Payload) * (i + 1) / 20)
+			}
+			consumer.Receive(1)
+			time.Sleep(2 * time.Second)
+			expectHealth()
+		})
+	}
+}
