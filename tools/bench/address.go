@@ -13,7 +13,7 @@ import (
 // A freshAddress is a name that only one run uses. Any queue or topic with that name is therefore
 // the run's own, whether the run or a template has created it.
 type freshAddress struct {
-	name      string
+	name      string // as routers read the address, without a scheme or a leading slash
 	home      agent  // the agent that creates and deletes the queue
 	receivers *agent // the agent of the router at --receiver-bus, or nil
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/management/client"
 	"qdrouter/tools/cli"
 	"qdrouter/tools/load"
@@ -41,8 +42,9 @@ func Run(ctx context.Context, o Options, connection *cli.Connection, s cli.Strea
 	config.Address = o.Address
 	var result load.Result
 	if o.Address == "" {
-		fresh := &freshAddress{name: o.Prefix + "." + strings.ToLower(rand.Text()[:16]), home: agent{conn, agentAddress}, receivers: receiversAgent}
-		config.Address, config.Stores = fresh.name, &fresh.stores
+		config.Address = o.Prefix + "." + strings.ToLower(rand.Text()[:16])
+		fresh := &freshAddress{name: address.Plain(config.Address), home: agent{conn, agentAddress}, receivers: receiversAgent}
+		config.Stores = &fresh.stores
 		config.Inspect = func() error { return fresh.inspect(context.WithoutCancel(ctx), o.AllowShared) }
 		defer func() {
 			if left := fresh.remove(context.WithoutCancel(ctx), result.Received > 0); left != nil {
