@@ -357,9 +357,19 @@ func TestBenchReadsAPipeOnce(t *testing.T) {
 func TestBenchEndsWithItsRouterAndNamesTheQueueThatRemains(t *testing.T) {
 	t.Parallel()
 	r := startBenchRouter(t)
-	got := r.bench("--queue --rate 100 --duration 1h", r.stop)
-	if got.exit != 1 || got.Status != "failed" || got.Lost != 0 || !strings.Contains(got.errs, "qdmanage delete --type queue --name bench.") {
-		t.Errorf("got %+v, want a failure and the command that deletes the queue", got)
+	got := r.bench("--queue --rate 100 --duration 1h -r R --sasl-mechanisms ANONYMOUS", r.stop)
+	want := "qdmanage -b " + r.at + " -r R delete --type queue --name " + got.Address + " ifEmpty=no --sasl-mechanisms ANONYMOUS\n"
+	if got.exit != 1 || got.Status != "failed" || got.Lost != 0 || !strings.Contains(got.errs, want) {
+		t.Errorf("got %+v, want a failure and the command %q", got, want)
+	}
+}
+
+func TestBenchNamesTheReceiverBusOfAQueueThatRemains(t *testing.T) {
+	t.Parallel()
+	r, other := startBenchRouter(t), startBenchRouter(t)
+	got := r.bench("--address-prefix tq --rate 100 --duration 1h --receiver-bus "+other.at+"/$management", other.stop)
+	if want := "qdmanage -b '" + other.at + "/$management' delete --type queue --name " + got.Address; got.exit != 1 || !strings.Contains(got.errs, want) {
+		t.Errorf("got %+v, want a failure and the command %q", got, want)
 	}
 }
 

@@ -1,13 +1,17 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 
+	"qdrouter/internal/base/safetext"
 	"qdrouter/management/client"
+	"qdrouter/tools/cli"
 	"qdrouter/tools/load"
+	diagnosis "qdrouter/tools/report"
 )
 
 // A freshAddress is a name that only one run uses. Any queue or topic with that name is therefore
@@ -26,6 +30,7 @@ type freshAddress struct {
 type agent struct {
 	conn    *client.Conn
 	address string
+	options *cli.Connection // the options that select this agent, for a suggested command
 }
 
 const typePrefix = "org.apache.qpid.dispatch."
@@ -95,9 +100,22 @@ func (a agent) delete(ctx context.Context, name string) (deleted bool, err error
 		return agent.Delete(ctx, store, client.Entry{Key: "ifEmpty", Value: false})
 	})
 	if err != nil {
-		return false, fmt.Errorf("%s was not deleted: %w\nTo delete it, run: qdmanage delete --type %s --name %[1]s ifEmpty=no", name, err, kind)
+		return false, fmt.Errorf("%s was not deleted: %w\nTo delete it, run: %s", name, err, a.deleteCommand(kind, name))
 	}
 	return deleted, nil
+}
+
+// deleteCommand returns the command with which the user can delete the queue or topic at this agent.
+func (a agent) deleteCommand(kind, name string) safetext.Command {
+	command := safetext.NewCommand("qdmanage", "delete", "--type", kind).Option("--name", name).Words("ifEmpty=no")
+	if router := cmp.Or(a.options.Router, a.options.EdgeRouter); router != "" {
+		command = command.At(router, a.options.Router == "")
+	}
+	bus := a.options.Bus()
+	if path := a.conn.Options().URL.Address; bus != "" && path != "" {
+		bus += "/" + path // the path of a URL selects an agent too
+	}
+	return diagnosis.Connected(command, bus, a.options.Login())
 }
 
 // request calls send for the queue with that name, and for the topic if there is no such queue. It

@@ -32,18 +32,20 @@ func Run(ctx context.Context, o Options, connection *cli.Connection, s cli.Strea
 	config.DialSender, config.DialReceiver = dialerLike(conn), dialerLike(conn)
 	var receiversAgent *agent
 	if o.ReceiverBus != "" {
-		other, _, err := connection.At(o.ReceiverBus).Dial(ctx)
+		options := connection.At(o.ReceiverBus)
+		options.Router, options.EdgeRouter = "", "" // -r and -d select only the router of --queue
+		other, otherAddress, err := options.Dial(ctx)
 		if err != nil {
 			return fmt.Errorf("--receiver-bus: %w", err)
 		}
 		other.Close() // the agent connects again if it is needed
-		config.DialReceiver, receiversAgent = dialerLike(other), &agent{other, other.Options().URL.AgentAddress("", "")}
+		config.DialReceiver, receiversAgent = dialerLike(other), &agent{other, otherAddress, options}
 	}
 	config.Address = o.Address
 	var result load.Result
 	if o.Address == "" {
 		config.Address = o.Prefix + "." + strings.ToLower(rand.Text()[:16])
-		fresh := &freshAddress{name: address.Plain(config.Address), home: agent{conn, agentAddress}, receivers: receiversAgent}
+		fresh := &freshAddress{name: address.Plain(config.Address), home: agent{conn, agentAddress, connection}, receivers: receiversAgent}
 		config.Stores = &fresh.stores
 		config.Inspect = func() error { return fresh.inspect(context.WithoutCancel(ctx), o.AllowShared) }
 		defer func() {

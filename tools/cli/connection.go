@@ -180,8 +180,8 @@ func (c *Connection) readPassword(password *string, file string) error {
 
 // Bus returns the URL given with -b without its credentials, or "" if -b was not given.
 func (c *Connection) Bus() string {
-	u, err := client.ParseURL(c.bus)
-	if err != nil || (c.bus == defaultBus && (c.flags == nil || !c.flags.Changed("bus"))) {
+	u, err := client.ParseURL(firstNonEmpty(c.otherBus, c.bus))
+	if err != nil || (c.otherBus == "" && c.bus == defaultBus && (c.flags == nil || !c.flags.Changed("bus"))) {
 		return ""
 	}
 	return strings.TrimPrefix(u.Scheme+"://", client.SchemeAMQP+"://") + net.JoinHostPort(u.Host, u.Port)
@@ -191,7 +191,7 @@ func (c *Connection) Bus() string {
 // environment and the profile, which that command finds too. A password, or a pipe that it was read from, becomes a prompt.
 // A pipe with a token becomes a placeholder.
 func (c *Connection) Login() (args []string) {
-	u, _ := client.ParseURL(c.bus)
+	u, _ := client.ParseURL(firstNonEmpty(c.otherBus, c.bus))
 	inURL := settings{"sasl-username": u.User, "sasl-password": u.Password}
 	c.flags.VisitAll(func(f *pflag.Flag) {
 		option, value := "--"+f.Name, inURL[f.Name]
