@@ -235,7 +235,8 @@ func TestBenchFailsAtRepeatsAndRefusals(t *testing.T) {
 	t.Parallel()
 	r := startBenchRouter(t)
 	// Each of two receivers gets the first message, which arrives before the second is due.
-	if got := r.bench("--address-prefix all --receivers 2 --count 2 --rate 4", nil); got.exit != 1 || got.Received != 2 || got.Repeated == 0 || got.Lost != 0 {
+	if got := r.bench("--address-prefix all --receivers 2 --count 2 --rate 4", nil); got.exit != 1 || got.Received != 2 || got.Repeated == 0 || got.Lost != 0 ||
+		!strings.Contains(got.Error, "--fanout") {
 		t.Errorf("repeats: got %+v", got)
 	}
 	r.manage("update --type queue --name small maxSize=1000")
@@ -296,6 +297,25 @@ func TestBenchRefusesATopicBeforeItSends(t *testing.T) {
 				t.Errorf("topics after the run: %s", got)
 			}
 		})
+	}
+}
+
+func TestBenchRefusesSeveralReceiversAtATopicWithoutFanout(t *testing.T) {
+	t.Parallel()
+	r := startBenchRouter(t, `, ["topic", {"name": "ev"}]`)
+	for args, want := range map[string]string{"ev": "Add --fanout", "--address-prefix tt": "Add --fanout", "ev --request": "use --receivers 1"} {
+		status, out, errs := run(strings.Fields("bench -t 60 --count 200 --allow-shared --receivers 2 -b " + r.at + " " + args)...)
+		if status != 1 || out != "" || !strings.Contains(errs, want) {
+			t.Errorf("%s: status %d, stdout %q, stderr %q; want only a refusal with %q", args, status, out, errs, want)
+		}
+	}
+	if got := r.manage("query --type topic name"); got != `[{"name": "ev"}]` {
+		t.Errorf("topics after the runs: %s; want only ev", got)
+	}
+	for args, want := range map[string]int{"--receivers 1": 200, "--receivers 2 --fanout": 400} {
+		if got := r.bench("ev --allow-shared --count 200 "+args, nil); got.exit != 0 || got.Received != want {
+			t.Errorf("%s: got %+v, want %d messages", args, got, want)
+		}
 	}
 }
 

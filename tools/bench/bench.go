@@ -41,13 +41,16 @@ func Run(ctx context.Context, o Options, connection *cli.Connection, s cli.Strea
 		other.Close() // the agent connects again if it is needed
 		config.DialReceiver, receiversAgent = dialerLike(other), &agent{other, otherAddress, options}
 	}
-	config.Address = o.Address
+	config.Address, config.Stores = o.Address, new(load.Stores)
+	config.Inspect = func() error { return o.checkFanout(config.Address, config.Stores) }
 	var result load.Result
 	if o.Address == "" {
 		config.Address = o.Prefix + "." + strings.ToLower(rand.Text()[:16])
 		fresh := &freshAddress{name: address.Plain(config.Address), home: agent{conn, agentAddress, connection}, receivers: receiversAgent}
 		config.Stores = &fresh.stores
-		config.Inspect = func() error { return fresh.inspect(context.WithoutCancel(ctx), o.AllowShared) }
+		config.Inspect = func() error {
+			return cmp.Or(fresh.inspect(context.WithoutCancel(ctx), o.AllowShared), o.checkFanout(fresh.name, &fresh.stores))
+		}
 		defer func() {
 			if left := fresh.remove(context.WithoutCancel(ctx), result.Received > 0); left != nil {
 				s.Flush() // only now, because a write to a closed pipe ends the process

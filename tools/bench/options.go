@@ -104,6 +104,19 @@ func (o *Options) Check() error {
 	return nil
 }
 
+// checkFanout refuses several receivers at a topic without --fanout. Such a run would end when each
+// message has arrived once, so timing would decide how many copies count as repeats.
+func (o *Options) checkFanout(address string, stores *load.Stores) error {
+	if !stores.HasTopic.Load() || o.Receivers < 2 || o.Fanout {
+		return nil
+	}
+	advice := "Add --fanout, or use --receivers 1"
+	if o.Request {
+		advice = "With --request, use --receivers 1"
+	}
+	return fmt.Errorf("%s is a topic, so every receiver would get every message. Nothing was sent. %s", address, advice)
+}
+
 // duration returns how long to send, or 0 if only the count limits that.
 func (o *Options) duration() time.Duration {
 	if o.Given("count") {

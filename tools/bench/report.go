@@ -78,6 +78,9 @@ func newReport(c load.Config, r load.Result, ended error) *report {
 		p.Status, p.Error = "failed", "not every message was accepted"
 	case r.Repeated > 0:
 		p.Status, p.Error = "failed", "messages were repeated"
+		if c.Receivers > 1 && !c.Fanout && !c.Request {
+			p.Error += "; if the address is multicast, add --fanout"
+		}
 	case r.Unsent > 0:
 		p.Status, p.Error = "failed", "the senders were blocked, or too slow for --rate"
 	}
