@@ -411,7 +411,7 @@ def request_beside_bulk(sites: Sites, row: "Row") -> str:
             pause(0.037)  # out of step with the bulk messages
     except NoAnswerError:
         return f"no reply in {PATIENCE} s"
-    return f"median {statistics.median(took):,.0f} ms, longest of {len(took)} {max(took):,.0f} ms, idle {1000 * idle:.0f} ms"
+    return f"mean {statistics.mean(took):,.0f} ms, longest of {len(took)} {max(took):,.0f} ms, idle {1000 * idle:.0f} ms"
 
 
 def shares(sites: Sites, row: "Row") -> str:
