@@ -78,10 +78,10 @@ def compare(runs: int, scale: float, other: str) -> None:
     programs = [peers.BIN / "qdrouterd", *([Path(other).resolve()] if other else [])]
     print(f"CPU time of the server. Medians of {runs} alternating runs.")
     for job in JOBS:
-        starts = [*(partial(start_qdrouter, job, p) for p in programs), job.start_rival]
+        starts: list[Start] = [partial(start_qdrouter, job, p) for p in programs]
         costs: dict[str, list[float]] = {}
         for _ in range(runs):
-            for start in starts:
+            for start in (*starts, job.start_rival):
                 name, seconds = measure(start, job, max(1, round(job.count * scale)))
                 costs.setdefault(name, []).append(seconds * 1e6)
         for name, series in costs.items():
