@@ -384,6 +384,15 @@ func TestBenchEndsWithItsRouterAndNamesTheQueueThatRemains(t *testing.T) {
 	}
 }
 
+func TestBenchNamesATopicThatRemainsAsATopic(t *testing.T) {
+	t.Parallel()
+	r := startBenchRouter(t)
+	got := r.bench("--address-prefix tt --allow-shared --rate 100 --duration 1h", r.stop)
+	if want := "delete --type topic --name " + got.Address; got.exit != 1 || !strings.Contains(got.errs, want) {
+		t.Errorf("got %+v, want a failure and the command %q", got, want)
+	}
+}
+
 func TestBenchNamesTheReceiverBusOfAQueueThatRemains(t *testing.T) {
 	t.Parallel()
 	r, other := startBenchRouter(t), startBenchRouter(t)

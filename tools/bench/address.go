@@ -59,7 +59,7 @@ func (a *freshAddress) isAttachedToStore() bool {
 // allowTopic is set, because a fresh name does not keep messages from wildcard subscriptions.
 func (a *freshAddress) inspect(ctx context.Context, allowTopic bool) error {
 	if a.isAttachedToStore() && !a.isCreated {
-		_, found, _ := a.home.request(ctx, a.name, func(agent *client.Agent, store client.Selector) error {
+		found, _ := a.home.request(ctx, a.name, func(agent *client.Agent, store client.Selector) error {
 			_, err := agent.Read(ctx, store)
 			return err
 		})
@@ -78,9 +78,13 @@ func (a *freshAddress) remove(ctx context.Context, hasDelivered bool) error {
 	if !a.isCreated && !a.isAttachedToStore() {
 		return nil
 	}
-	deleted, err := a.home.delete(ctx, a.name)
+	kind := "queue"
+	if a.stores.HasTopic.Load() {
+		kind = "topic"
+	}
+	deleted, err := a.home.delete(ctx, kind, a.name)
 	if a.receivers != nil && a.stores.AtReceivers.Load() && !(hasDelivered && (deleted || err != nil)) {
-		deletedThere, errThere := a.receivers.delete(ctx, a.name)
+		deletedThere, errThere := a.receivers.delete(ctx, kind, a.name)
 		if errThere != nil {
 			err = errors.Join(err, fmt.Errorf("--receiver-bus: %w", errThere))
 		}
@@ -94,9 +98,9 @@ func (a *freshAddress) remove(ctx context.Context, hasDelivered bool) error {
 		"Delete it at its broker, unless it deletes itself", a.name)
 }
 
-// delete deletes the queue or topic, and reports whether there was one.
-func (a agent) delete(ctx context.Context, name string) (deleted bool, err error) {
-	kind, deleted, err := a.request(ctx, name, func(agent *client.Agent, store client.Selector) error {
+// delete deletes the queue or topic, and reports whether there was one. kind is the type that an error suggests to delete.
+func (a agent) delete(ctx context.Context, kind, name string) (deleted bool, err error) {
+	deleted, err = a.request(ctx, name, func(agent *client.Agent, store client.Selector) error {
 		return agent.Delete(ctx, store, client.Entry{Key: "ifEmpty", Value: false})
 	})
 	if err != nil {
@@ -119,26 +123,26 @@ func (a agent) deleteCommand(kind, name string) safetext.Command {
 }
 
 // request calls send for the queue with that name, and for the topic if there is no such queue. It
-// returns the type that it has tried last, and whether a request has succeeded.
-func (a agent) request(ctx context.Context, name string, send func(*client.Agent, client.Selector) error) (kind string, found bool, err error) {
+// reports whether a request has succeeded.
+func (a agent) request(ctx context.Context, name string, send func(*client.Agent, client.Selector) error) (found bool, err error) {
 	conn := a.conn
 	if conn.Err() != nil { // the router may have restarted
 		conn, err = client.Dial(ctx, conn.Options())
 		if err != nil {
-			return "queue", false, err
+			return false, err
 		}
 		defer conn.Close()
 	}
 	opened, err := conn.Open(ctx, a.address)
 	if err != nil {
-		return "queue", false, err
+		return false, err
 	}
 	defer opened.Close()
 	for _, kind := range []string{"queue", "topic"} {
 		err := send(opened, client.Selector{Type: typePrefix + kind, Name: name})
 		if status, ok := errors.AsType[*client.StatusError](err); !ok || status.Status != client.StatusNotFound {
-			return kind, err == nil, err
+			return err == nil, err
 		}
 	}
-	return "", false, nil
+	return false, nil
 }

@@ -78,7 +78,7 @@ func newReport(c load.Config, r load.Result, ended error) *report {
 		p.Status, p.Error = "failed", "not every message was accepted"
 	case r.Repeated > 0:
 		p.Status, p.Error = "failed", "messages were repeated"
-		if c.Receivers > 1 && !c.Fanout && !c.Request {
+		if c.Receivers > 1 && !c.Fanout && !c.Request && !c.Stores.AtReceivers.Load() {
 			p.Error += "; if the address is multicast, add --fanout"
 		}
 	case r.Unsent > 0:
