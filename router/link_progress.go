@@ -1,13 +1,18 @@
 package router
 
-import "time"
+import (
+	"time"
+
+	"qdrouter/amqp"
+)
 
 // This file decides whether a blocked link is only slow, or stuck (MG 18.4). It is stuck once it has
 // waited for stuckLimit without progress.
 //
-//   - A message makes progress when it is settled, unless it returns to be delivered again. The link's
-//     oldest message also makes progress while it is streamed.
-//   - The wait begins with the link's oldest message, or with an earlier run of returned messages.
+//   - A settlement is progress, unless it releases or modifies the message. So is each part of the link's
+//     oldest message, if that is streamed and the link takes the part.
+//   - The wait begins with the link's oldest message. A consumer that keeps releasing or modifying its
+//     backlog keeps that message young, so its wait begins with the first of those releases.
 
 // stuckLimit is how long a blocked link must make no progress to count as stuck, and not as busy.
 const stuckLimit = 30 * time.Second
@@ -15,40 +20,46 @@ const stuckLimit = 30 * time.Second
 // linkProgress has the times of a link's progress, in seconds on the router's clock, rounded up. 0 = never.
 type linkProgress struct {
 	movedAt uint32
-	// The first and the last return of the latest run of returns. A pause of stuckLimit ends a run.
-	returnsBeganAt, returnedAt uint32
+	// The first and the last of a series of releases from a backlog. A pause of stuckLimit ends the series.
+	firstReleaseAt, lastReleaseAt uint32
 }
 
 func (p *linkProgress) noteMoved(second uint32) { p.movedAt = second + 1 }
 
-// noteReturned records that a message was released or modified.
-func (p *linkProgress) noteReturned(second uint32) {
-	if !p.isReturning(int64(second) * 1e9) {
-		p.returnsBeganAt = second + 1
+// noteSettled records a settlement with the outcome code. hasBacklog says that messages wait to be sent on the link.
+func (p *linkProgress) noteSettled(code uint64, hasBacklog bool, second uint32) {
+	switch {
+	case code != amqp.CodeReleased && code != amqp.CodeModified:
+		p.noteMoved(second)
+	case hasBacklog && p.isReleasing(int64(second)*1e9):
+		p.lastReleaseAt = second + 1
+	case hasBacklog:
+		p.firstReleaseAt, p.lastReleaseAt = second+1, second+1
 	}
-	p.returnedAt = second + 1
 }
 
-func (p *linkProgress) isReturning(now int64) bool {
-	return p.returnedAt != 0 && time.Duration(now-int64(p.returnedAt)*1e9) < stuckLimit
+func (p *linkProgress) isReleasing(now int64) bool {
+	return p.lastReleaseAt != 0 && time.Duration(now-int64(p.lastReleaseAt)*1e9) < stuckLimit
 }
 
 // isSlow reports whether a blocked link is not stuck. oldestAt is when its oldest message arrived, or
 // when it lost its credit. Both times are in nanoseconds on the router's clock.
 func (p *linkProgress) isSlow(oldestAt, now int64) bool {
 	waitingSince := oldestAt
-	if p.isReturning(now) {
-		waitingSince = min(oldestAt, int64(p.returnsBeganAt)*1e9)
+	if p.isReleasing(now) {
+		waitingSince = min(oldestAt, int64(p.firstReleaseAt)*1e9)
 	}
 	return time.Duration(now-max(waitingSince, int64(p.movedAt)*1e9)) < stuckLimit
 }
 
-// noteStreamMoved records that a part of a queued stream has arrived or was sent.
+// noteStreamMoved records that a part of a queued stream was sent, or has arrived and need not wait for the receiver.
 func (out *outLink) noteStreamMoved(s *stream, second uint32) {
 	if out.queue.n == 0 {
 		return
 	}
-	if head := out.queue.at(0); head.stream == s && (out.first == nil || out.first == head.copy) {
+	head := out.queue.at(0)
+	isOldest := head.stream == s && (out.first == nil || out.first == head.copy)
+	if isOldest && (head.started || out.amqp.Credit() > 0) {
 		out.counts.progress.noteMoved(second)
 	}
 }

@@ -83,11 +83,6 @@ func (k *linkCounts) countOutcome(code uint64, n, now uint32) {
 	case amqp.CodeModified:
 		k.Modified += uint64(n)
 	}
-	if code == amqp.CodeReleased || code == amqp.CodeModified {
-		k.progress.noteReturned(now)
-	} else {
-		k.progress.noteMoved(now)
-	}
 }
 
 // countPresettled counts one presettled delivery, as dropped unless wanted is set.

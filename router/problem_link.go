@@ -143,8 +143,9 @@ func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 // link's messages wait.
 func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	l, i, name := s.l, &s.info, s.key.Text()
+	blockage := l.watch.blockage
+	l.watch.blockage = problem.Watch{} // any other state than a wait for credit or settlement restarts the watch
 	if s.blocked == nil {
-		l.watch.blockage = problem.Watch{}
 		return
 	}
 	// Omit the advice to forget a broker. Only a tool that sees all routers can tell whether
@@ -167,7 +168,8 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 		}
 	case codeNoCredit, codeUnsettled, codeNotReading, codeDraining:
 		// The link's oldest message may have aged before this blockage, for example during an outage.
-		isNew := l.watch.blockage.Unchanged(0, s.now) < stuckLimit
+		isNew := blockage.Unchanged(0, s.now) < stuckLimit
+		l.watch.blockage = blockage
 		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
 		case isNew, s.blocked.Slow, s.embedded: // only the broker knows how slow its consumers may be
 		case l.out != nil && ofQueue && (i.Peer != 0 || !firstPhase): // a link route or waypoint hides the consumer from the broker

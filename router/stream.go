@@ -158,7 +158,9 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		return
 	}
 	s.ended, s.size, s.movedAt = o.last, s.size+o.size(), b.now
-	out.noteStreamMoved(s, b.second)
+	if s.hold != notHeld || len(s.chunks) == 0 {
+		out.noteStreamMoved(s, b.second)
+	}
 	if s.hold != notHeld {
 		lc.reviewHold(o, b)
 	}

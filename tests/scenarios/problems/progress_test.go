@@ -78,3 +78,40 @@ func TestSlowUploadIsProgress(t *testing.T) {
 		})
 	}
 }
+
+// MG 18.4: the parts that the router only buffers are no progress of the consumer.
+func TestConsumerWithoutCreditIsStuckBehindAStream(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "200 bytes every 10 s", func(t *Simulation) {
+		a := Interior(t, "A")
+		Start(a)
+		a.Connect(t).Receiver("plain")
+		d := a.Connect(t).Sender(Named, "plain").Prepare(Annotated(strings.Repeat("x", 1<<20), "x-opt-qd.stream", int32(1)))
+		for i := range 10 {
+			d.SendUpTo(300_000 + 200*i)
+			time.Sleep(10 * time.Second)
+		}
+		t.ExpectReport(a, "doctor", "FAIL .* no credit", "only be slow")
+	})
+}
+
+// MG 18.4: releases without a backlog do not begin a wait.
+func TestBurstAfterOccasionalReleasesIsNotStuck(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "two releases", func(t *Simulation) {
+		a := Interior(t, "A")
+		Start(a)
+		consumer, sender := a.Connect(t).Receiver("plain"), a.Connect(t).Sender(Named, "plain")
+		for range 2 {
+			sender.Send(Text("job"))
+			Release(consumer.Fetch("job"))
+			time.Sleep(20 * time.Second)
+		}
+		for range 5 {
+			sender.Send(Text("job"))
+		}
+		consumer.Fetch("job")
+		time.Sleep(3 * time.Second)
+		t.ExpectReport(a, "doctor", "only be slow", "FAIL")
+	})
+}
