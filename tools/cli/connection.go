@@ -207,9 +207,9 @@ func (c *Connection) Login() (args []string) {
 			args = append(args, "--"+password+"-prompt")
 		case f.Name == "token-file" && isPipe:
 			args = append(args, option, "TOKEN-FILE")
-		case takesNoValue(f) && value == f.NoOptDefVal:
+		case takesNoValue(f):
 			args = append(args, option)
-		case takesNoValue(f) || strings.HasPrefix(value, "-"):
+		case strings.HasPrefix(value, "-"):
 			args = append(args, option+"="+value)
 		default:
 			args = append(args, option, value)

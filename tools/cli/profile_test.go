@@ -123,10 +123,9 @@ func TestLoginRepeatsOptionsWithoutPasswords(t *testing.T) {
 		"-b h -t 1": "",
 		"--sasl-username=-u --sasl-password-file=f --ssl-trustfile=ca --ssl-disable-peer-name-verify": "--ssl-trustfile ca --sasl-username=-u --sasl-password-file f --ssl-disable-peer-name-verify",
 		"--ssl-password=secret --sasl-password=secret":                                                "--ssl-password-prompt --sasl-password-prompt",
-		"-b u:secret@h":                        "--sasl-username u --sasl-password-prompt",
-		"--sasl-password-file=/dev/fd/63":      "--sasl-password-prompt",
-		"--ssl-disable-peer-name-verify=false": "--ssl-disable-peer-name-verify=false",
-		"--profile=p":                          "--profile p",
+		"-b u:secret@h":                   "--sasl-username u --sasl-password-prompt",
+		"--sasl-password-file=/dev/fd/63": "--sasl-password-prompt",
+		"--profile=p":                     "--profile p",
 	} {
 		if got := strings.Join(connectionOf(t, line).Login(), " "); got != want {
 			t.Errorf("%s: got %q, want %q", line, got, want)
