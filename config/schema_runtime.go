@@ -61,7 +61,7 @@ var runtimeTypes = []EntityType{
 			{Name: "priority", Type: Integer, Wire: "uint", Head: "pri",
 				Description: "message priority that an inter-router link carries"},
 			{Name: "blockedReason", Type: Map, Wire: "map", Nullable: true, New: true,
-				Description: "why the link is blocked, as a map with the keys code, text, slow, connection, router and user. The key slow is present, and true, until the link has waited for 30 s without progress. Progress is a part of a streamed message, or a settlement that neither releases nor modifies. The last three identify the cause, but a tenant sees no peer outside its address space. The value of user is 'user \"NAME\"' or 'anonymous clients at HOST', followed by 'of \"SCOPE\"' if the peer has a tenant or vhost. Null if the link is not blocked"},
+				Description: "why the link is blocked, as a map with the keys code, text, slow, connection, router and user. The key slow is present, and true, until the link has waited for 30 s without progress. A link makes progress when a message is settled without being released or modified, and while its oldest message is streamed. The keys connection, router and user identify the cause, but a tenant sees no peer outside its address space. The value of user is 'user \"NAME\"' or 'anonymous clients at HOST', followed by 'of \"SCOPE\"' if the peer has a tenant or vhost. Null if the link is not blocked"},
 			{Name: "internal", Type: Boolean, Wire: "boolean", New: true,
 				Description: "whether the router has the link for its embedded queues rather than for a client. The messages on such a link are also counted on a client's link"},
 		},

@@ -20,20 +20,22 @@ const stuckLimit = 30 * time.Second
 // linkProgress has the times of a link's progress, in seconds on the router's clock, rounded up. 0 = never.
 type linkProgress struct {
 	movedAt uint32
-	// The first and the last of a series of releases from a backlog. A pause of stuckLimit ends the series.
+	// The first and the last of a series of releases from a backlog. The series ends with the backlog, or after a pause of stuckLimit.
 	firstReleaseAt, lastReleaseAt uint32
 }
 
 func (p *linkProgress) noteMoved(second uint32) { p.movedAt = second + 1 }
 
-// noteSettled records a settlement with the outcome code. hasBacklog says that messages wait to be sent on the link.
+// noteSettled records a settlement with the outcome code. hasBacklog says that the link's consumer has further queued or unsettled messages.
 func (p *linkProgress) noteSettled(code uint64, hasBacklog bool, second uint32) {
 	switch {
 	case code != amqp.CodeReleased && code != amqp.CodeModified:
 		p.noteMoved(second)
-	case hasBacklog && p.isReleasing(int64(second)*1e9):
+	case !hasBacklog:
+		p.lastReleaseAt = 0
+	case p.isReleasing(int64(second) * 1e9):
 		p.lastReleaseAt = second + 1
-	case hasBacklog:
+	default:
 		p.firstReleaseAt, p.lastReleaseAt = second+1, second+1
 	}
 }
@@ -52,7 +54,7 @@ func (p *linkProgress) isSlow(oldestAt, now int64) bool {
 	return time.Duration(now-max(waitingSince, int64(p.movedAt)*1e9)) < stuckLimit
 }
 
-// noteStreamMoved records that a part of a queued stream was sent, or has arrived and need not wait for the receiver.
+// noteStreamMoved records progress for a part of the link's oldest message, unless the message still waits for credit.
 func (out *outLink) noteStreamMoved(s *stream, second uint32) {
 	if out.queue.n == 0 {
 		return

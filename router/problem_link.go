@@ -144,7 +144,7 @@ func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	l, i, name := s.l, &s.info, s.key.Text()
 	blockage := l.watch.blockage
-	l.watch.blockage = problem.Watch{} // any other state than a wait for credit or settlement restarts the watch
+	l.watch.blockage = problem.Watch{} // the watch continues only while the link waits for its peer
 	if s.blocked == nil {
 		return
 	}

@@ -158,7 +158,7 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		return
 	}
 	s.ended, s.size, s.movedAt = o.last, s.size+o.size(), b.now
-	if s.hold != notHeld || len(s.chunks) == 0 {
+	if s.hold != notHeld || len(s.chunks) == 0 { // otherwise earlier parts still wait for the receiver
 		out.noteStreamMoved(s, b.second)
 	}
 	if s.hold != notHeld {

@@ -95,15 +95,37 @@ func TestConsumerWithoutCreditIsStuckBehindAStream(t *testing.T) {
 	})
 }
 
-// MG 18.4: releases without a backlog do not begin a wait.
+// MG 18.4: a backlog may lie wholly in the consumer's prefetch.
+func TestConsumerThatReleasesItsPrefetchIsStuck(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "ten messages", func(t *Simulation) {
+		a := Interior(t, "A")
+		Start(a)
+		consumer, sender := a.Connect(t).Receiver("plain"), a.Connect(t).Sender(Named, "plain")
+		consumer.Grant(1000)
+		for range 10 {
+			sender.Send(Text("job"))
+		}
+		for range 30 {
+			Release(consumer.Receive(1)[0])
+			sender.Send(Text("job"))
+			time.Sleep(2 * time.Second)
+		}
+		t.ExpectReport(a, "doctor", "FAIL .* has not settled", "only be slow")
+	})
+}
+
+// MG 18.4: a wait ends with its backlog, also if the consumer has released that.
 func TestBurstAfterOccasionalReleasesIsNotStuck(t *testing.T) {
 	t.Parallel()
-	Simulated(t, "two releases", func(t *Simulation) {
+	Simulated(t, "two pairs", func(t *Simulation) {
 		a := Interior(t, "A")
 		Start(a)
 		consumer, sender := a.Connect(t).Receiver("plain"), a.Connect(t).Sender(Named, "plain")
 		for range 2 {
 			sender.Send(Text("job"))
+			sender.Send(Text("job"))
+			Release(consumer.Fetch("job"))
 			Release(consumer.Fetch("job"))
 			time.Sleep(20 * time.Second)
 		}
