@@ -212,7 +212,9 @@ class Routers(Sites):
                 )
             )
             site.append(("sslProfile", {"name": "tls", "caCertFile": self.cert}))
-        centre.append(("listener", {"host": "127.0.0.1", "port": self.far_port, **end}))
+        # With packet loss, the site comes from another address, and would need a login.
+        hub = {"host": "127.0.0.1", "port": self.far_port, "authenticatePeer": "no"}
+        centre.append(("listener", {**hub, **end}))
         if self.options.compress:
             end["compression"] = "yes"
         site.append(
