@@ -20,7 +20,7 @@ const stuckLimit = 30 * time.Second
 // linkProgress has the times of a link's progress, in seconds on the router's clock, rounded up. 0 = never.
 type linkProgress struct {
 	movedAt uint32
-	// The first and the last of a series of releases from a backlog. The series ends with the backlog, or after a pause of stuckLimit.
+	// The first and the last of a series of releases from a backlog. Any other settlement ends the series, as does a pause of stuckLimit.
 	firstReleaseAt, lastReleaseAt uint32
 }
 
@@ -28,10 +28,12 @@ func (p *linkProgress) noteMoved(second uint32) { p.movedAt = second + 1 }
 
 // noteSettled records a settlement with the outcome code. hasBacklog says that the link's consumer has further queued or unsettled messages.
 func (p *linkProgress) noteSettled(code uint64, hasBacklog bool, second uint32) {
-	switch {
-	case code != amqp.CodeReleased && code != amqp.CodeModified:
+	isRelease := code == amqp.CodeReleased || code == amqp.CodeModified
+	if !isRelease {
 		p.noteMoved(second)
-	case !hasBacklog:
+	}
+	switch {
+	case !isRelease || !hasBacklog:
 		p.lastReleaseAt = 0
 	case p.isReleasing(int64(second) * 1e9):
 		p.lastReleaseAt = second + 1

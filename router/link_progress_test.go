@@ -32,6 +32,7 @@ func TestLinkIsSlowUntilItsWaitAndItsLastProgressAreOld(t *testing.T) {
 		"a short series of releases":   {[]settlement{{100, released}, {120, released}}, 125, 130, true},
 		"a long series of releases":    {[]settlement{{100, released}, {120, released}}, 125, 131, false},
 		"progress within a series":     {[]settlement{{100, released}, {110, accepted}, {120, released}}, 125, 131, true},
+		"a new series after progress":  {[]settlement{{100, released}, {101, accepted}, {128, released}}, 128, 133, true},
 		"a series that has ended":      {[]settlement{{50, released}, {70, released}}, 125, 131, true},
 		"a new series after its pause": {[]settlement{{50, released}, {120, released}}, 125, 131, true},
 	} {
