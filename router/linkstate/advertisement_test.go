@@ -73,7 +73,7 @@ func (r *simRouter) churn(d time.Duration) {
 	}
 }
 
-// A pause that is too short to change the topology at most doubles the advertisements (IR 2.8). docs/reference/details/performance.md has the figures.
+// A pause that is too short to change the topology at most doubles the advertisements (IR 2.8).
 func TestPauseAtMostDoublesAdvertisements(t *testing.T) {
 	testsize.Long(t)
 	const period = 30 * time.Second // includes one periodic RA of every router
