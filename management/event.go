@@ -41,19 +41,12 @@ const eventTime = "2006-01-02T15:04:05.000Z07:00"
 
 func eventRows(a *Agent, _ viewer) table {
 	all, _ := a.core.Events()
-	var departed []string
-	for _, e := range all {
-		if e.IsDeparture() {
-			departed = append(departed, e.Container)
-		}
-	}
-	forgottenAt := a.core.ForgottenAt(departed...)
 	rows := make([]eventRow, len(all))
 	for i, e := range all {
 		rows[i].Event = e
 		if e.IsDeparture() {
 			// A retired site may leave after its broker was forgotten, because a hub that was cut off still admits it.
-			at := forgottenAt[e.Container]
+			at := a.core.ForgottenAt(e.Container)
 			rows[i].forgotten = at >= e.Time.UnixMilli() || (at != 0 && a.server.HasRetired(e.Container))
 		}
 	}

@@ -157,7 +157,7 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		case e.What == incident.DuplicateRouter && r.pathsToEdge(e.Container) > 1:
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
 		case !isRecentLoss || reached || hasReturned[e.Container] || r.pathsToEdge(e.Container) > 0:
-		case e.ConnectionID != 0 && r.ForgottenAt(e.Container)[e.Container] >= e.Time.UnixMilli():
+		case e.ConnectionID != 0 && r.ForgottenAt(e.Container) >= e.Time.UnixMilli():
 		case e.ConnectionID != 0:
 			lost(problem.Warning, e.Reason)
 		case known:
@@ -168,15 +168,10 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 	}
 }
 
-// ForgottenAt returns, for each of the routers, when its last broker was forgotten, in milliseconds since 1970: by an
-// operator, by a retirement, or by that router itself. The time is 0 if one of its brokers is still known.
-func (r *Router) ForgottenAt(ids ...string) map[string]int64 {
-	at := map[string]int64{}
-	r.callCore(func(co *core) {
-		for _, id := range ids {
-			at[id] = co.catalog.Lists().ForgottenAt(id)
-		}
-	})
+// ForgottenAt returns when the last broker of a router was forgotten, in milliseconds since 1970: by an
+// operator, by a retirement, or by that router itself. It returns 0 if one of its brokers is still known.
+func (r *Router) ForgottenAt(id string) (at int64) {
+	r.callCore(func(co *core) { at = co.catalog.Lists().ForgottenAt(id) })
 	return at
 }
 
