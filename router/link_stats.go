@@ -69,8 +69,9 @@ func (s *settleRate) perSecond(now uint32) uint32 {
 }
 
 // countOutcome counts n deliveries that were settled with the outcome code. Only accepted and
-// rejected ones count towards the settle rate. now is in seconds.
-func (k *linkCounts) countOutcome(code uint64, n, now uint32) {
+// rejected ones count towards the settle rate. hasBacklog is as for noteSettled, and now is in seconds.
+func (k *linkCounts) countOutcome(code uint64, n uint32, hasBacklog bool, now uint32) {
+	k.progress.noteSettled(code, hasBacklog, now)
 	switch code {
 	case amqp.CodeAccepted:
 		k.Accepted += uint64(n)

@@ -85,7 +85,7 @@ func TestLinksCountOnce(t *testing.T) {
 		in := &inLink{link: link{id: uint64(i), conn: conn}}
 		in.link.in = in
 		for range each {
-			in.counts.countOutcome(amqp.CodeAccepted, 1, 0)
+			in.counts.countOutcome(amqp.CodeAccepted, 1, false, 0)
 		}
 		all.add(&in.link)
 		list = append(list, &in.link)

@@ -222,8 +222,7 @@ func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled, own bo
 		b.releaseHold(creditTo)
 	case dc != nil && out.presettles: // the receiver will send no outcome (RT F75)
 		out.releaseLoad(dc)
-		out.counts.countOutcome(amqp.CodeAccepted, 1, b.second)
-		out.counts.progress.noteMoved(b.second)
+		out.counts.countOutcome(amqp.CodeAccepted, 1, false, b.second)
 		out.counts.countDelay(b.second - at)
 		b.reportOutcome(dc, amqp.StateAccepted, true)
 	case dc != nil && out.response.suspectSince == 0 && !lc.opts.Role.OfRouters():

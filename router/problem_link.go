@@ -2,6 +2,7 @@ package router
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -143,8 +144,10 @@ func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 // link's messages wait.
 func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	l, i, name := s.l, &s.info, s.key.Text()
-	blockage := l.watch.blockage
-	l.watch.blockage = problem.Watch{} // the watch continues only while the link waits for its peer
+	awaitsPeer := s.blocked != nil && slices.Contains([]string{codeNoCredit, codeUnsettled, codeNotReading, codeDraining}, s.blocked.Code)
+	if !awaitsPeer {
+		l.watch.blockage = problem.Watch{}
+	}
 	if s.blocked == nil {
 		return
 	}
@@ -160,16 +163,15 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 		raise(p)
 	}
 	firstPhase := s.key == address.MobileKey('0', name) // in a later phase, the messages wait at a broker
-	switch s.blocked.Code {
-	case blockedRateLimit, codeMemory: // reported for the user or the router, not for each link
-	case codeNoConsumer:
+	switch code := s.blocked.Code; {
+	case code == blockedRateLimit, code == codeMemory: // reported for the user or the router, not for each link
+	case code == codeNoConsumer:
 		if firstPhase {
 			blocked(problem.NoReceiver, problem.Warning)
 		}
-	case codeNoCredit, codeUnsettled, codeNotReading, codeDraining:
+	case awaitsPeer:
 		// The link's oldest message may have aged before this blockage, for example during an outage.
-		isNew := blockage.Unchanged(0, s.now) < stuckLimit
-		l.watch.blockage = blockage
+		isNew := l.watch.blockage.Unchanged(0, s.now) < stuckLimit
 		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
 		case isNew, s.blocked.Slow, s.embedded: // only the broker knows how slow its consumers may be
 		case l.out != nil && ofQueue && (i.Peer != 0 || !firstPhase): // a link route or waypoint hides the consumer from the broker
