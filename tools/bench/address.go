@@ -21,7 +21,7 @@ type freshAddress struct {
 	home      agent  // the agent that creates and deletes the queue
 	receivers *agent // the agent of the router at --receiver-bus, or nil
 
-	stores    load.Stores
+	stores    *load.Stores
 	isCreated bool // the run has asked for the queue, and was not refused
 	wasFound  bool // the home agent knew the queue or topic while the links were attached
 }

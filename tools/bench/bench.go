@@ -46,10 +46,9 @@ func Run(ctx context.Context, o Options, connection *cli.Connection, s cli.Strea
 	var result load.Result
 	if o.Address == "" {
 		config.Address = o.Prefix + "." + strings.ToLower(rand.Text()[:16])
-		fresh := &freshAddress{name: address.Plain(config.Address), home: agent{conn, agentAddress, connection}, receivers: receiversAgent}
-		config.Stores = &fresh.stores
+		fresh := &freshAddress{name: address.Plain(config.Address), home: agent{conn, agentAddress, connection}, receivers: receiversAgent, stores: config.Stores}
 		config.Inspect = func() error {
-			return cmp.Or(fresh.inspect(context.WithoutCancel(ctx), o.AllowShared), o.checkFanout(fresh.name, &fresh.stores))
+			return cmp.Or(fresh.inspect(context.WithoutCancel(ctx), o.AllowShared), o.checkFanout(fresh.name, config.Stores))
 		}
 		defer func() {
 			if left := fresh.remove(context.WithoutCancel(ctx), result.Received > 0); left != nil {
