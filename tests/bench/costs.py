@@ -3,7 +3,6 @@
 This is the part "costs" of queues.py; docs/reference/details/performance.md describes the method.
 """
 
-import json
 import statistics
 import tempfile
 import time
@@ -25,7 +24,7 @@ class Job:
     count: int  # of sent messages
     receivers: int  # each gets every message
     unsettled: int
-    start_rival: Start
+    start_jetstream: Start
 
 
 JOBS = (
@@ -38,26 +37,19 @@ JOBS = (
 def start_qdrouter(job: Job, program: Path, host: peers.Host) -> peers.Broker:
     """Start a broker whose load uses a queue for one receiver, and a topic for several."""
     broker = peers.start_qdrouter(host, program=program)
-    if job.receivers == 1:
-        return broker
-    return replace(broker, load=(*broker.load, "-subscribe"), prefix=peers.TOPIC_PREFIX)
+    return broker if job.receivers == 1 else peers.as_topic(broker, job.receivers)
+
+
+def start_rival(job: Job, host: peers.Host) -> peers.Broker:
+    broker = job.start_jetstream(host)
+    load = (*broker.load, f"-receivers={job.receivers}")
+    return replace(broker, load=load, copies=job.receivers)
 
 
 def cpu_of_run(broker: peers.Broker, job: Job, count: int) -> float:
     """Return the seconds of CPU time that the broker needs for this many messages."""
     before = applications.counters(broker.groups).cpu
-    output = peers.run(
-        *broker.load,
-        "-durable",
-        f"-count={count}",
-        f"-receivers={job.receivers}",
-        f"-unsettled={job.unsettled}",
-        f"127.0.0.1:{broker.port}",
-        broker.prefix + "durable",
-    )
-    result = json.loads(output)
-    if result["status"] != "complete" or result["received"] != count * job.receivers:
-        raise SystemExit(f"{broker.name} did not complete a run: {output.strip()}")
+    peers.measure(peers.Case(broker, "durable", 100), count, job.unsettled)
     time.sleep(applications.SETTLE_SECONDS)
     return applications.counters(broker.groups).cpu - before
 
@@ -81,7 +73,7 @@ def compare(runs: int, scale: float, other: str) -> None:
         starts: list[Start] = [partial(start_qdrouter, job, p) for p in programs]
         costs: dict[str, list[float]] = {}
         for _ in range(runs):
-            for start in (*starts, job.start_rival):
+            for start in (*starts, partial(start_rival, job)):
                 name, seconds = measure(start, job, max(1, round(job.count * scale)))
                 costs.setdefault(name, []).append(seconds * 1e6)
         for name, series in costs.items():

@@ -391,7 +391,7 @@ PEERS: dict[str, Callable[[Host], Broker]] = {
 }
 
 
-def measure(case: Case, count: int) -> float:
+def measure(case: Case, count: int, unsettled: int = UNSETTLED) -> float:
     """Pass this many messages through the queue and return the messages per second."""
     broker = case.broker
     output = run(
@@ -399,14 +399,15 @@ def measure(case: Case, count: int) -> float:
         f"-count={count}",
         f"-size={case.size}",
         f"-durable={case.kind == 'durable'}",
-        f"-unsettled={UNSETTLED}",
+        f"-unsettled={unsettled}",
         f"-credit={RECEIVER_CREDIT}",
         "-deadline=60s",
         f"127.0.0.1:{broker.port}",
         broker.prefix + case.kind,
     )
     result = json.loads(output)
-    if result["status"] != "complete" or result["accepted"] != count:
+    counts = result["accepted"], result["received"]
+    if result["status"] != "complete" or counts != (count, count * broker.copies):
         raise PeerError(f"the run did not complete: {output.strip()}")
     return float(result["msgs_per_s"]) / broker.copies
 
@@ -549,10 +550,10 @@ def replicated(runs: int, scale: float, other: str) -> None:
         raise SystemExit("Some runs did not complete; see above.")
 
 
-def as_topic(broker: Broker) -> Broker:
+def as_topic(broker: Broker, subscriptions: int = SUBSCRIPTIONS) -> Broker:
     """Return the same broker with a load that publishes to durable subscriptions."""
-    load = (*broker.load, "-subscribe", f"-receivers={SUBSCRIPTIONS}")
-    return replace(broker, load=load, prefix=TOPIC_PREFIX, copies=SUBSCRIPTIONS)
+    load = (*broker.load, "-subscribe", f"-receivers={subscriptions}")
+    return replace(broker, load=load, prefix=TOPIC_PREFIX, copies=subscriptions)
 
 
 def fan_out(runs: int, scale: float) -> None:
