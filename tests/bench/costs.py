@@ -49,7 +49,10 @@ def start_rival(job: Job, host: peers.Host) -> peers.Broker:
 def cpu_of_run(broker: peers.Broker, job: Job, count: int) -> float:
     """Return the seconds of CPU time that the broker needs for this many messages."""
     before = applications.counters(broker.groups).cpu
-    peers.measure(peers.Case(broker, "durable", 100), count, job.unsettled)
+    try:
+        peers.measure(peers.Case(broker, "durable", 100), count, job.unsettled)
+    except peers.PeerError as error:
+        raise SystemExit(f"{broker.name}: {error}") from error
     time.sleep(applications.SETTLE_SECONDS)
     return applications.counters(broker.groups).cpu - before
 
