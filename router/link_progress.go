@@ -9,31 +9,34 @@ import (
 // This file decides whether a blocked link is only slow, or stuck (MG 18.4). It is stuck once it has
 // waited for stuckLimit without progress.
 //
-//   - A settlement is progress, unless it releases or modifies the message. So is each part of the link's
-//     oldest message, if that is streamed and the link takes the part.
-//   - The wait begins with the link's oldest message. A consumer that keeps releasing or modifying its
-//     backlog keeps that message young, so its wait begins with the first of those releases.
+//   - A settlement is progress, unless the message is released, modified or abandoned. So is each part of
+//     the link's oldest message, if that is streamed and the link takes the part.
+//   - The wait begins with the link's oldest message. A series of releases from a backlog keeps that
+//     message young, so the wait then begins with the first release. Modified and abandoned messages
+//     count as released.
 
 // stuckLimit is how long a blocked link must make no progress to count as stuck, and not as busy.
 const stuckLimit = 30 * time.Second
 
+// codeAbandoned stands for the outcome of a message that its sender or the router has settled before
+// its receiver gave it one. No AMQP state has this code.
+const codeAbandoned = 1
+
 // linkProgress has the times of a link's progress, in seconds on the router's clock, rounded up. 0 = never.
 type linkProgress struct {
 	movedAt uint32
-	// The first and the last of a series of releases from a backlog. Any other settlement ends the series, as does a pause of stuckLimit.
+	// The first and the last release of a series. The series ends at progress, when the backlog is empty, or after a pause of stuckLimit.
 	firstReleaseAt, lastReleaseAt uint32
 }
 
-func (p *linkProgress) noteMoved(second uint32) { p.movedAt = second + 1 }
+func (p *linkProgress) noteMoved(second uint32) { p.movedAt, p.lastReleaseAt = second+1, 0 }
 
 // noteSettled records a settlement with the outcome code. hasBacklog says that the link's consumer has further queued or unsettled messages.
 func (p *linkProgress) noteSettled(code uint64, hasBacklog bool, second uint32) {
-	isRelease := code == amqp.CodeReleased || code == amqp.CodeModified
-	if !isRelease {
-		p.noteMoved(second)
-	}
 	switch {
-	case !isRelease || !hasBacklog:
+	case code != amqp.CodeReleased && code != amqp.CodeModified && code != codeAbandoned:
+		p.noteMoved(second)
+	case !hasBacklog:
 		p.lastReleaseAt = 0
 	case p.isReleasing(int64(second) * 1e9):
 		p.lastReleaseAt = second + 1

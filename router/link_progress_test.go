@@ -33,6 +33,7 @@ func TestLinkIsSlowUntilItsWaitAndItsLastProgressAreOld(t *testing.T) {
 		"a long series of releases":    {[]settlement{{100, released}, {120, released}}, 125, 131, false},
 		"progress within a series":     {[]settlement{{100, released}, {110, accepted}, {120, released}}, 125, 131, true},
 		"a new series after progress":  {[]settlement{{100, released}, {101, accepted}, {128, released}}, 128, 133, true},
+		"abandoned":                    {[]settlement{{100, codeAbandoned}, {120, codeAbandoned}}, 125, 131, false},
 		"a series that has ended":      {[]settlement{{50, released}, {70, released}}, 125, 131, true},
 		"a new series after its pause": {[]settlement{{50, released}, {120, released}}, 125, 131, true},
 	} {

@@ -214,7 +214,7 @@ func (lc *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (
 			lc.noteSlowSettlements(out, 1, b.now)
 			lc.dispose(out.sess, amqp.RoleSender, dc.id, dc.id, true, nil)
 			b.scheduleFlush(lc.Conn)
-			lc.settleCopy(&run, dc, 0, b)
+			lc.settleCopy(&run, dc, codeAbandoned, b)
 			b.reportOutcome(dc, stateModifiedFailed, true)
 		}
 	}

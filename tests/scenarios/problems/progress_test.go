@@ -115,6 +115,26 @@ func TestConsumerThatReleasesItsPrefetchIsStuck(t *testing.T) {
 	})
 }
 
+// MG 18.4: the sender gives up on each message after 20 s, and settles it.
+func TestSettlementsOfTheSenderAreNoProgressOfTheConsumer(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "a message every 5 s", func(t *Simulation) {
+		a := Interior(t, "A")
+		Start(a)
+		consumer, sender := a.Connect(t).Receiver("plain"), a.Connect(t).Sender(Named, "plain")
+		consumer.Grant(1000)
+		var sent []*Delivery
+		for i := range 20 {
+			sent = append(sent, sender.Send(Text("job")))
+			if i >= 4 {
+				sent[i-4].Settle(nil)
+			}
+			time.Sleep(5 * time.Second)
+		}
+		t.ExpectReport(a, "doctor", "FAIL .* has not settled", "only be slow")
+	})
+}
+
 // MG 18.4: a wait ends with its backlog, also if the consumer has released that.
 func TestBurstAfterOccasionalReleasesIsNotStuck(t *testing.T) {
 	t.Parallel()
