@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/problem"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
@@ -132,6 +133,27 @@ func TestSettlementsOfTheSenderAreNoProgressOfTheConsumer(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		t.ExpectReport(a, "doctor", "FAIL .* has not settled", "only be slow")
+	})
+}
+
+// MG 18.4: the subscriber accepts each message, and leaves its settlement to the publisher.
+func TestSubscriberThatSettlesSecondMakesProgress(t *testing.T) {
+	t.Parallel()
+	Simulated(t, "a message every 5 s", func(t *Simulation) {
+		a := Interior(t, "A", Section("address", Attributes{"prefix": "all", "distribution": "multicast"}))
+		Start(a)
+		consumer, sender := a.Connect(t).Receiver("all"), a.Connect(t).Sender(Named, "all")
+		var sent []*Delivery
+		for range 20 {
+			sent = append(sent, sender.Send(Text("job")))
+		}
+		for _, d := range sent[:15] {
+			consumer.Fetch("job").Update(amqp.StateAccepted)
+			d.ExpectOutcome(amqp.CodeAccepted)
+			d.Settle(nil)
+			time.Sleep(5 * time.Second)
+		}
+		t.ExpectReport(a, "all", "only be slow", "Not known")
 	})
 }
 
