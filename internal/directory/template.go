@@ -31,8 +31,8 @@ func (d *Directory) matchTemplate(name string) (Key, bool) {
 
 // resolveWithTemplate extends resolveKey with two rules for a name that a template has created.
 // First, if no broker has declared the name, the brokers with a matching template become holders
-// too, because they may host the name without listing it. Sites with which the name is replicated
-// are excepted. Second, a queue that is listed only because another broker has taken over its name
+// too, because they may host the name without listing it. A site that has only the replica of a
+// serving holder is excepted. Second, a queue that is listed only because another broker has taken over its name
 // or template becomes Draining.
 func (d *Directory) resolveWithTemplate(key Key) *Name {
 	n := d.resolveKey(key)
@@ -52,7 +52,7 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 			}
 		}
 		for _, h := range templates {
-			isItsReplica := func(o Holder) bool { return o.replicatesWith(h) }
+			isItsReplica := func(o Holder) bool { return o.serves() && o.replicatesWith(h) }
 			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, isItsReplica) {
 				h.byPrefix = true
 				all = append(all, h)
