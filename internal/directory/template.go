@@ -31,9 +31,10 @@ func (d *Directory) matchTemplate(name string) (Key, bool) {
 
 // resolveWithTemplate extends resolveKey with two rules for a name that a template has created.
 // First, if no broker has declared the name, the brokers with a matching template become holders
-// too, because they may host the name without listing it. A site that has only the replica of a
-// serving holder is excepted. Second, a queue that is listed only because another broker has taken over its name
-// or template becomes Draining.
+// too, because they may host the name without listing it. Sites with which the name is replicated
+// are excepted, but a mere replica excepts none while an unrelated broker serves the name.
+// Second, a queue that is listed only because another broker has taken over its name or template
+// becomes Draining.
 func (d *Directory) resolveWithTemplate(key Key) *Name {
 	n := d.resolveKey(key)
 	isLeft := func(h Holder) bool { return h.OfTemplate }
@@ -52,8 +53,9 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 			}
 		}
 		for _, h := range templates {
-			isItsReplica := func(o Holder) bool { return o.serves() && o.replicatesWith(h) }
-			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, isItsReplica) {
+			isItsReplica := func(o Holder) bool { return o.replicatesWith(h) && (o.serves() || !d.isServedApartFrom(&o, n)) }
+			e, has := h.list.entries[key]
+			if (!has || e.Role == deleted) && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, isItsReplica) {
 				h.byPrefix = true
 				all = append(all, h)
 			}
@@ -75,6 +77,12 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 	}
 	n.Holders = d.rankHolders(n.Holders)
 	return n
+}
+
+// isServedApartFrom reports whether a broker serves the name with a queue or topic that is not related to h by replication.
+func (d *Directory) isServedApartFrom(h *Holder, n *Name) bool {
+	copies := d.copiesOf(h.list, n.Key)
+	return slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.serves() && !slices.Contains(copies, o.list) })
 }
 
 // replicatesWith reports whether the queue or topic h and another broker's template are replicated
