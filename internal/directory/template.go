@@ -32,7 +32,7 @@ func (d *Directory) matchTemplate(name string) (Key, bool) {
 // resolveWithTemplate extends resolveKey with two rules for a name that a template has created.
 // First, if no broker has declared the name, the brokers with a matching template become holders
 // too, because they may host the name without listing it. Sites with which the name is replicated
-// are excepted, but a mere replica excepts none while an unrelated broker serves the name.
+// are excepted, unless only unrelated brokers serve it: such a site may then have the live copy.
 // Second, a queue that is listed only because another broker has taken over its name or template
 // becomes Draining.
 func (d *Directory) resolveWithTemplate(key Key) *Name {
@@ -53,7 +53,7 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 			}
 		}
 		for _, h := range templates {
-			isItsReplica := func(o Holder) bool { return o.replicatesWith(h) && (o.serves() || !d.isServedApartFrom(&o, n)) }
+			isItsReplica := func(o Holder) bool { return o.replicatesWith(h) && !d.isServedOnlyApartFrom(&o, n) }
 			e, has := h.list.entries[key]
 			if (!has || e.Role == deleted) && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, isItsReplica) {
 				h.byPrefix = true
@@ -79,10 +79,10 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 	return n
 }
 
-// isServedApartFrom reports whether a broker serves the name with a queue or topic that is not related to h by replication.
-func (d *Directory) isServedApartFrom(h *Holder, n *Name) bool {
+// isServedOnlyApartFrom reports whether brokers serve the name, but neither h nor any that is related to h by replication.
+func (d *Directory) isServedOnlyApartFrom(h *Holder, n *Name) bool {
 	copies := d.copiesOf(h.list, n.Key)
-	return slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.serves() && !slices.Contains(copies, o.list) })
+	return anyServes(n.Holders) && !slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.serves() && slices.Contains(copies, o.list) })
 }
 
 // replicatesWith reports whether the queue or topic h and another broker's template are replicated

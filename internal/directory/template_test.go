@@ -57,7 +57,7 @@ func TestTemplatesOfSitesThatListATopicByName(t *testing.T) {
 			d.drop(topic)
 			n.expect("x.y", "topic D / D", a)
 		},
-		"the last site of a chain has promoted it": func(n *network, a, b, _, d *router) {
+		"the last site of a chain has promoted it": func(n *network, a, b, c, d *router) {
 			b.header.Follows, d.header.Follows = []string{"a"}, []string{"b"}
 			put(a, template, Live, "", 0)
 			put(b, template, Standby, "a", 0)
@@ -66,6 +66,9 @@ func TestTemplatesOfSitesThatListATopicByName(t *testing.T) {
 			a.isolate()
 			put(d, topic, Live, "b", 1)
 			n.expect("x.y", "topic D / D", d)
+			c.put(topic, unrelated)
+			c.merge(d)
+			n.expect("x.y", "topic D / C D", d)
 		},
 		"a promoted site keeps only its tombstone": func(n *network, a, b, c, d *router) {
 			put(b, topic, Live, "", 0)
