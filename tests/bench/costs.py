@@ -74,9 +74,10 @@ def compare(runs: int, scale: float, other: str) -> None:
     print(f"CPU time of the server. Medians of {runs} alternating runs.")
     for job in JOBS:
         starts: list[Start] = [partial(start_qdrouter, job, p) for p in programs]
+        starts.append(partial(start_rival, job))
         costs: dict[str, list[float]] = {}
         for _ in range(runs):
-            for start in (*starts, partial(start_rival, job)):
+            for start in starts:
                 name, seconds = measure(start, job, max(1, round(job.count * scale)))
                 costs.setdefault(name, []).append(seconds * 1e6)
         for name, series in costs.items():
