@@ -134,7 +134,8 @@ func TestStoppedListSaysWhichQueuesExist(t *testing.T) {
 			Start(r)
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()
-			time.AfterFunc(15*operatorTrip, func() { tt.stop(t, interrupt) })
+			// By then the window has grown to its limit, and element 750 is still some round trips away.
+			time.AfterFunc(17*operatorTrip+operatorTrip/4, func() { tt.stop(t, interrupt) })
 			began := time.Now()
 			out, notes, err := createQueues(ctx, t, r.Clients, "$management", count)
 			created, unknown := listedElements(notes, "Created"), listedElements(notes, "May have been created")
