@@ -11,6 +11,7 @@ type inLink struct {
 	subscribed bool   // the source is a durable subscription
 	book       int    // the index of the link's ledgers
 	answers    bool   // the arriving messages are requests, which need replies
+	refusing   bool   // a foreign message has failed the run, so the link gets no more credit
 
 	// Owned by the reader.
 	stamp      stamp // the stamp of the arriving message, if stamped is set
@@ -60,9 +61,7 @@ func (h handler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		in.foreign++
 	default:
 		in.foreign++
-		if !t.Settled.V {
-			h.do(func() { l.Session.Dispose(amqp.RoleReceiver, id, id, true, amqp.StateReleased) })
-		}
+		h.do(func() { h.refuse(id, t.Settled.V) })
 		h.fail("another application sends to %s; its message was not accepted", r.config.Address)
 		return nil
 	}
@@ -76,6 +75,17 @@ func (h handler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 	return nil
 }
 
+// refuse releases a foreign message. It first revokes the link's credit, so that the message does
+// not come back. The caller holds c.mu.
+func (c *conn) refuse(id amqp.Serial, settled bool) {
+	c.in.refusing = true
+	c.in.link.Allow(0, false)
+	c.engine.Prepare() // otherwise the disposition would precede the flow
+	if !settled {
+		c.session.Dispose(amqp.RoleReceiver, id, id, true, amqp.StateReleased)
+	}
+}
+
 // settleArrivals accepts and counts the messages of one read, and replaces their credit.
 func (c *conn) settleArrivals() {
 	in, r := &c.in, c.run
@@ -86,7 +96,7 @@ func (c *conn) settleArrivals() {
 	for _, ids := range in.accept {
 		c.session.Dispose(amqp.RoleReceiver, ids.first, ids.last, true, amqp.StateAccepted)
 	}
-	if !in.link.LocalDetached() {
+	if !in.link.LocalDetached() && !in.refusing {
 		in.link.Grant(uint32(in.deliveries))
 	}
 	counted := in.arrived
