@@ -81,8 +81,11 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 
 // isServedOnlyApartFrom reports whether brokers serve the name, but neither h nor any that is related to h by replication.
 func (d *Directory) isServedOnlyApartFrom(h *Holder, n *Name) bool {
+	if h.serves() || !anyServes(n.Holders) {
+		return false
+	}
 	copies := d.copiesOf(h.list, n.Key)
-	return anyServes(n.Holders) && !slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.serves() && slices.Contains(copies, o.list) })
+	return !slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.serves() && slices.Contains(copies, o.list) })
 }
 
 // replicatesWith reports whether the queue or topic h and another broker's template are replicated
