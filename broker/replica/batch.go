@@ -88,7 +88,8 @@ type record struct {
 	reason      queue.Reason
 	counts      uint64 // the message's packed delivery counts; see [queue.Op.Counts]
 	annotations []byte
-	first, end  int // its range in Batch.messages
+	first, end  int     // its range in Batch.messages
+	discard     *record // kindEnqueue: the dequeue that may have caused its last message; see Batch.linkDiscards
 }
 
 // A Batch holds the decoded changes that one batch of queue operations made at the replication
@@ -165,6 +166,20 @@ func (b *Batch) Add(e *Event) error {
 		return errMalformed
 	}
 	return nil
+}
+
+// linkDiscards points each enqueue record at the next dequeue of an expired or dead-lettered
+// message. A source records the dead letter, or each subscription's copy of it, before that dequeue.
+func (b *Batch) linkDiscards() {
+	var next *record
+	for i := len(b.records) - 1; i >= 0; i-- {
+		switch r := &b.records[i]; {
+		case r.kind == kindEnqueue:
+			r.discard = next
+		case r.kind == kindDequeue && (r.reason == queue.Expired || r.reason == queue.DeadLettered):
+			next = r
+		}
+	}
 }
 
 // Reset empties a batch for reuse, once its operations are applied.

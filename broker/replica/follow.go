@@ -24,6 +24,10 @@ type Follower struct {
 	// no such queues.
 	Families Families
 
+	// MovedFrom returns the name of the queue whose discard has enqueued a message as an expired
+	// message or a dead letter, or "".
+	MovedFrom func(*queue.Message) string
+
 	// Touch is called for each queue that the operations affect.
 	Touch func(*queue.Queue)
 
@@ -193,6 +197,7 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 			b.messages[i].Durable = true
 		}
 	}
+	b.linkDiscards()
 	var to target
 	for i := range b.records {
 		r := &b.records[i]
@@ -216,6 +221,9 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 				f.Lacks, f.askedForDefinitions = true, true
 			}
 			continue
+		}
+		if r.discard != nil && f.endsWithOverruledLetter(to, r, b, origin) {
+			r.end--
 		}
 		f.Touch(to.q)
 		ops = f.applyRecord(ops, to, r, b)

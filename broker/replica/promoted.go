@@ -16,6 +16,20 @@ func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 	return d.Role == queue.Live && d.Events == queue.AllEvents && d.Feed == feed && q.Succeeds(r.seq)
 }
 
+// endsWithOverruledLetter reports whether the last message of the enqueue record r is the dead
+// letter of a message that has already left its promoted queue here. This site has then consumed or
+// discarded that message itself. A replica still mirrors its source, and a queue that receives only
+// enqueues gets them all.
+func (f *Follower) endsWithOverruledLetter(to target, r *record, b *Batch, origin string) bool {
+	isPromoted := func(t target) bool { return t.q != nil && t.counter == nil && t.q.Definition.Role != queue.Copy }
+	if !isPromoted(to) {
+		return false
+	}
+	from, original := f.findTarget(r.discard.queue, origin), r.discard.seq
+	return isPromoted(from) && from.q.Leaving(original) && !isMissing(from.q.Definition, original) &&
+		f.MovedFrom(&b.messages[r.end-1]) == r.discard.queue
+}
+
 // completePromoted applies a part of the source queue's contents to a former replica that was
 // promoted and no longer follows the source. The queue takes only the messages that it has never
 // had. If the queue has since been handed back, it passes them on as replication events.

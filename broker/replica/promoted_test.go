@@ -69,3 +69,48 @@ func TestSecondSyncExtendsTheMissingRange(t *testing.T) {
 		t.Errorf("the range [%d, %d) is missing, want [1, %d)", d.Missing, d.Until, original.Next())
 	}
 }
+
+// One batch of the source has a message for the queue "dead", and then discards message 1 of "q", which the promoted site does not have.
+func TestPromotedQueueSkipsOnlyTheDeadLetterOfAMessageThatItHad(t *testing.T) {
+	for name, c := range map[string]struct {
+		movedFrom  string
+		incomplete bool
+		change     func(*site, *queue.Queue) []queue.Op
+		want       int64
+	}{
+		"its dead letter":               {movedFrom: "q"},
+		"a client's message":            {want: 1},
+		"a letter from another queue":   {movedFrom: "other", want: 1},
+		"the sync had not brought it":   {movedFrom: "q", incomplete: true, want: 1},
+		"the queue was deleted since":   {movedFrom: "q", want: 1, change: func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }},
+		"the queue is handed back":      {movedFrom: "q", change: func(_ *site, q *queue.Queue) []queue.Op { return q.SetRole(nil, queue.Former) }},
+		"the queue is a replica itself": {movedFrom: "q", want: 1, change: func(_ *site, q *queue.Queue) []queue.Op { return q.SetRole(nil, queue.Copy) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
+			f := b.follower("bridge")
+			f.MovedFrom = func(m *queue.Message) string { return string(m.Payload) }
+			original := a.declare(queue.Definition{Name: "q", Events: queue.AllEvents})
+			dead := a.declare(queue.Definition{Name: "dead", Events: queue.AllEvents})
+			a.commit(original.Place(nil, 1, &queue.Message{}))
+			if err := f.follow(t, b, a, 0); err != nil {
+				t.Fatal(err)
+			}
+			q := b.state.Queue("q")
+			b.commit(b.state.Queue("dead").SetRole(q.SetRole(purgeRange(nil, q, 0, 2), queue.Live), queue.Live))
+			if c.incomplete {
+				b.commit(setMissing(nil, q, 1, 2))
+			}
+			if c.change != nil {
+				b.commit(c.change(b, q))
+			}
+			a.commit(original.Remove(dead.Place(nil, 1, &queue.Message{Payload: []byte(c.movedFrom)}), 1, queue.Expired))
+			if err := f.follow(t, b, a, 0); err != nil {
+				t.Fatal(err)
+			}
+			if got := b.state.Queue("dead").Stats().Count; got != c.want {
+				t.Errorf("dead has %d messages, want %d", got, c.want)
+			}
+		})
+	}
+}

@@ -69,6 +69,16 @@ func UnmarkDeadLetter(m *queue.Message) {
 // payload.
 func OriginOf(payload []byte) string { return annotationText(payload, DeadLetterQueue) }
 
+// JustMovedFrom returns the name of the queue whose discard has put m into its present queue, or "".
+// A dead letter that a client or an operator has passed on keeps its annotations, but has a later
+// arrival time.
+func JustMovedFrom(m *queue.Message) string {
+	if discarded, _ := queuelink.Lookup(Annotations(m.Payload), DeadLetterTime).Value(); discarded != amqp.Timestamp(m.Arrived) {
+		return ""
+	}
+	return OriginOf(m.Payload)
+}
+
 // Replay turns a dead letter back into the original message, as if it were sent again: without
 // dead-letter annotations, delay, delivery count and expiry time. toWildcard means that it returns
 // to a wildcard subscription, so the annotation with its original topic is restored.
