@@ -35,7 +35,7 @@ type cause struct {
 }
 
 var (
-	causeExpired       = &cause{reason: queue.Expired, name: "expired", description: "the TTL has passed"}
+	causeExpired       = &cause{reason: queue.Expired, name: payload.ReasonExpired, description: "the TTL has passed"}
 	causeDeliveryLimit = &cause{reason: queue.DeadLettered, name: "delivery-limit", description: "maxDeliveryAttempts was reached"}
 	causeRejected      = &cause{reason: queue.DeadLettered, name: "rejected", description: "the consumer gave no error"}
 )

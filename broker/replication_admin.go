@@ -219,6 +219,10 @@ func (n *node) promote(k *core, hasAll bool) {
 		d.Came = &came
 	} else if d.Missing, d.Until, d.Came = 0, 0, nil; d.Role == queue.Copy && !hasAll {
 		d.Missing = n.q.Next()
+		if d.ExpiryAddress != "" { // the source may continue to expire these messages (QUEUE 2.12)
+			came := n.q.Ranges(0, d.Missing, maxCameRanges)
+			d.Came = &came
+		}
 	}
 	d.Claims = hasAll && d.Until == 0
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op {

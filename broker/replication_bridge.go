@@ -61,8 +61,8 @@ func newBridge(k *core, n *node) *bridge {
 	b := &bridge{n: n, buffered: map[queue.Seq]receivedEvent{}}
 	b.stats.State = BridgeConnecting
 	b.follower = replica.Follower{State: &k.state, Bridge: n.q, Families: families{k, n.q.Definition.Name},
-		MovedFrom: payload.JustMovedFrom,
-		Touch:     func(q *queue.Queue) { k.joinReplicationBatch(q) },
+		ExpiredFrom: payload.JustExpiredFrom,
+		Touch:       func(q *queue.Queue) { k.joinReplicationBatch(q) },
 		Ours: func(origin string) bool {
 			return slices.ContainsFunc(k.replication.logs, func(l *node) bool { return l.q.Definition.Feed.Origin == origin })
 		},

@@ -24,24 +24,25 @@ func TestPromotedSiteDecidesTheFateOfItsMessages(t *testing.T) {
 	t.Parallel()
 	rejected := amqp.AppendRejected(nil, nil)
 	for name, tt := range map[string]struct {
-		expires, toTopic bool
-		promoted         string   // the bridge, or one queue
-		outcome          amqp.Raw // at the second site
-		letters          int64
+		rejectedAtFirst, toTopic, sentAfterCut, noExpiryAddress bool
+
+		promoted string   // the bridge, or one queue
+		outcome  amqp.Raw // at the second site, where the message otherwise expires
+		letters  int64
 	}{
-		"it expires at both sites":             {expires: true, promoted: "bridge", letters: 1},
-		"it expires after it was consumed":     {expires: true, promoted: "bridge", outcome: amqp.StateAccepted},
-		"it expires to a topic at both sites":  {expires: true, toTopic: true, promoted: "bridge", letters: 1},
-		"it is rejected at both sites":         {promoted: "bridge", outcome: rejected, letters: 1},
-		"it is rejected after it was consumed": {promoted: "bridge", outcome: amqp.StateAccepted},
-		"it still waits at the second site":    {promoted: "bridge", letters: 1},
-		"the destination is still a replica":   {promoted: "q", outcome: amqp.StateAccepted, letters: 1},
+		"it expires at both sites":                       {promoted: "bridge", letters: 1},
+		"it expires after it was consumed":               {promoted: "bridge", outcome: amqp.StateAccepted},
+		"it expires after it was rejected":               {promoted: "bridge", outcome: rejected, letters: 1},
+		"it expires to a topic at both sites":            {toTopic: true, promoted: "bridge", letters: 1},
+		"it is sent and expires during the cut":          {sentAfterCut: true, promoted: "bridge", letters: 1},
+		"the destination is still a replica":             {promoted: "q", outcome: amqp.StateAccepted, letters: 1},
+		"it is rejected, and dropped at the second site": {rejectedAtFirst: true, noExpiryAddress: true, promoted: "bridge", letters: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
-				q := queue.Definition{Name: "q", Events: queue.AllEvents, DeadLetterAddress: "dead", ExpiryAddress: "dead"}
-				if tt.expires {
-					q.DefaultTTL = 20_000
+				q := queue.Definition{Name: "q", Events: queue.AllEvents, DefaultTTL: 20_000, DeadLetterAddress: "dead", ExpiryAddress: "dead"}
+				if tt.noExpiryAddress {
+					q.ExpiryAddress = ""
 				}
 				dead := queue.Definition{Name: "dead", Events: queue.AllEvents, Topic: queue.Topic{Enabled: tt.toTopic}}
 				first, firstAddr := start(t, broker.Options{}, logQueue(false), q, dead)
@@ -55,19 +56,24 @@ func TestPromotedSiteDecidesTheFateOfItsMessages(t *testing.T) {
 				}
 				second, secondAddr := start(t, broker.Options{}, bridgeQueue(false))
 				path := bridgePathTo(t, second, firstAddr)
-				fillEach(t, firstAddr, "q", 1, 1)
+				if !tt.sentAfterCut {
+					fillEach(t, firstAddr, "q", 1, 1)
+				}
 				caughtUp(t, first, second)
 				disconnectBridge(t, first, path)
 				promote(t, second, tt.promoted, true)
 
+				if tt.sentAfterCut {
+					fillEach(t, firstAddr, "q", 1, 1)
+				}
 				if tt.outcome != nil {
 					settleNext(t, second, secondAddr, "q", tt.outcome)
 				}
-				if !tt.expires {
+				if tt.rejectedAtFirst {
 					settleNext(t, first, firstAddr, "q", rejected)
 				}
 				until(t, "the dead letter at the first site", func() bool { return depth(first, destinations[0]) == 1 })
-				until(t, "the expiry at the second site", func() bool { return !tt.expires || depth(second, "q") == 0 })
+				until(t, "the message to leave the second site", func() bool { return depth(second, "q") == 0 })
 				fillEach(t, firstAddr, "dead", 2, 2) // a client's message arrives in every case
 				path.hold(false)
 				caughtUp(t, first, second)

@@ -89,7 +89,7 @@ type record struct {
 	counts      uint64 // the message's packed delivery counts; see [queue.Op.Counts]
 	annotations []byte
 	first, end  int     // its range in Batch.messages
-	discard     *record // kindEnqueue: the dequeue that may have caused its last message; see Batch.linkDiscards
+	expiry      *record // kindEnqueue: the dequeue that may have caused its last message; see Batch.linkExpiries
 }
 
 // A Batch holds the decoded changes that one batch of queue operations made at the replication
@@ -168,15 +168,16 @@ func (b *Batch) Add(e *Event) error {
 	return nil
 }
 
-// linkDiscards points each enqueue record at the next dequeue of an expired or dead-lettered
-// message. A source records the dead letter, or each subscription's copy of it, before that dequeue.
-func (b *Batch) linkDiscards() {
+// linkExpiries points each enqueue record at the next dequeue of an expired message. A source
+// records the move to an expiry queue just before that dequeue, so only a record's last message can
+// be the moved one.
+func (b *Batch) linkExpiries() {
 	var next *record
 	for i := len(b.records) - 1; i >= 0; i-- {
 		switch r := &b.records[i]; {
 		case r.kind == kindEnqueue:
-			r.discard = next
-		case r.kind == kindDequeue && (r.reason == queue.Expired || r.reason == queue.DeadLettered):
+			r.expiry = next
+		case r.kind == kindDequeue && r.reason == queue.Expired:
 			next = r
 		}
 	}

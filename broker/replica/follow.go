@@ -24,9 +24,8 @@ type Follower struct {
 	// no such queues.
 	Families Families
 
-	// MovedFrom returns the name of the queue whose discard has enqueued a message as an expired
-	// message or a dead letter, or "".
-	MovedFrom func(*queue.Message) string
+	// ExpiredFrom returns the name of the queue from which a message has just expired, or "".
+	ExpiredFrom func(*queue.Message) string
 
 	// Touch is called for each queue that the operations affect.
 	Touch func(*queue.Queue)
@@ -41,6 +40,11 @@ type Follower struct {
 	// Synced reports that the source has started to send the contents of a queue.
 	Synced              bool
 	askedForDefinitions bool // Lacks was set for an unknown queue, and no definition has arrived since
+
+	// late has, for each promoted queue, the latest range [from, until) of consecutive messages that
+	// the source has sent since the promotion. A restart forgets it, which can only repeat an expired
+	// message.
+	late map[queue.ID][2]queue.Seq
 
 	// Reintroduced lists promoted queues whose handover the bridge must request again, because the
 	// source ignored the request while their replication was off.
@@ -197,7 +201,7 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 			b.messages[i].Durable = true
 		}
 	}
-	b.linkDiscards()
+	b.linkExpiries()
 	var to target
 	for i := range b.records {
 		r := &b.records[i]
@@ -222,8 +226,11 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 			}
 			continue
 		}
-		if r.discard != nil && f.endsWithOverruledLetter(to, r, b, origin) {
-			r.end--
+		if r.kind == kindEnqueue && f.isPromoted(to) {
+			f.noteLate(to.q, b.seqs[r.first:r.end])
+			if f.endsWithObsoleteExpiry(r, b, origin) {
+				r.end--
+			}
 		}
 		f.Touch(to.q)
 		ops = f.applyRecord(ops, to, r, b)
@@ -414,8 +421,12 @@ func extendMissing(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.
 // isMissing reports whether message s is among those that must still be copied from the source
 // site.
 func isMissing(d *queue.Definition, s queue.Seq) bool {
-	return d.Missing <= s && s < d.Until &&
-		(d.Came == nil || !slices.ContainsFunc(*d.Came, func(c [2]queue.Seq) bool { return c[0] <= s && s < c[1] }))
+	return d.Missing <= s && s < d.Until && !hasCome(d, s)
+}
+
+// hasCome reports whether [queue.Definition.Came] lists message s.
+func hasCome(d *queue.Definition, s queue.Seq) bool {
+	return d.Came != nil && slices.ContainsFunc(*d.Came, func(c [2]queue.Seq) bool { return c[0] <= s && s < c[1] })
 }
 
 // purgeRange appends the operations that remove the messages in [from, to).

@@ -16,18 +16,48 @@ func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 	return d.Role == queue.Live && d.Events == queue.AllEvents && d.Feed == feed && q.Succeeds(r.seq)
 }
 
-// endsWithOverruledLetter reports whether the last message of the enqueue record r is the dead
-// letter of a message that has already left its promoted queue here. This site has then consumed or
-// discarded that message itself. A replica still mirrors its source, and a queue that receives only
-// enqueues gets them all.
-func (f *Follower) endsWithOverruledLetter(to target, r *record, b *Batch, origin string) bool {
-	isPromoted := func(t target) bool { return t.q != nil && t.counter == nil && t.q.Definition.Role != queue.Copy }
-	if !isPromoted(to) {
+// isPromoted reports whether the target is a replica that was promoted, even if it has been handed
+// back since, or one that is about to follow its promoted topic or template.
+func (f *Follower) isPromoted(t target) bool {
+	if t.q == nil || t.counter != nil {
 		return false
 	}
-	from, original := f.findTarget(r.discard.queue, origin), r.discard.seq
-	return isPromoted(from) && from.q.Leaving(original) && !isMissing(from.q.Definition, original) &&
-		f.MovedFrom(&b.messages[r.end-1]) == r.discard.queue
+	return t.q.Definition.Role != queue.Copy || (f.Families != nil && f.Families.Inherits(t.q.Definition))
+}
+
+// noteLate records that the source has sent these messages to q after its promotion.
+func (f *Follower) noteLate(q *queue.Queue, seqs []queue.Seq) {
+	run := f.late[q.ID]
+	for _, s := range seqs {
+		if s != run[1] {
+			run[0] = s
+		}
+		run[1] = s + 1
+	}
+	if f.late == nil {
+		f.late = map[queue.ID][2]queue.Seq{}
+	}
+	f.late[q.ID] = run
+}
+
+// hasReceived reports whether the promoted queue q is known to have had the source's message s, at
+// its promotion or since.
+func (f *Follower) hasReceived(q *queue.Queue, s queue.Seq) bool {
+	late := f.late[q.ID]
+	return hasCome(q.Definition, s) || (late[0] <= s && s < late[1])
+}
+
+// endsWithObsoleteExpiry reports whether the last message of the enqueue record r has expired from a
+// queue whose promoted replica has had that message, and no longer contains it. This site has then
+// consumed or discarded the message itself. A consumer's rejection at the source is never obsolete,
+// because this site may have dropped the message without delivering it.
+func (f *Follower) endsWithObsoleteExpiry(r *record, b *Batch, origin string) bool {
+	if r.expiry == nil {
+		return false
+	}
+	from, original := f.findTarget(r.expiry.queue, origin), r.expiry.seq
+	return f.isPromoted(from) && f.hasReceived(from.q, original) && from.q.Leaving(original) &&
+		f.ExpiredFrom(&b.messages[r.end-1]) == r.expiry.queue
 }
 
 // completePromoted applies a part of the source queue's contents to a former replica that was
@@ -35,7 +65,7 @@ func (f *Follower) endsWithOverruledLetter(to target, r *record, b *Batch, origi
 // had. If the queue has since been handed back, it passes them on as replication events.
 func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
 	d := q.Definition
-	if d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
+	if d.Came == nil || d.Until == 0 || r.seq > d.Missing || r.to < d.Missing {
 		return ops
 	}
 	for i := r.first; i < r.end; i++ {

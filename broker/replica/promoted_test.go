@@ -70,44 +70,74 @@ func TestSecondSyncExtendsTheMissingRange(t *testing.T) {
 	}
 }
 
-// One batch of the source has a message for the queue "dead", and then discards message 1 of "q", which the promoted site does not have.
-func TestPromotedQueueSkipsOnlyTheDeadLetterOfAMessageThatItHad(t *testing.T) {
+// promotedTemplate is a promoted template that covers the queues which delete themselves.
+type promotedTemplate struct{ Families }
+
+func (promotedTemplate) Inherits(d *queue.Definition) bool { return d.Lifetime != queue.Manual }
+
+// One batch of the source has a message for the queue "dead", and then expires message 1 of "q", which the promoted site does not contain.
+func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
+	const beforePromotion, afterPromotion, never = 0, 1, 2
+	setRole := func(r queue.Role) func(*site, *queue.Queue) []queue.Op {
+		return func(_ *site, q *queue.Queue) []queue.Op { return q.SetRole(nil, r) }
+	}
 	for name, c := range map[string]struct {
-		movedFrom  string
-		incomplete bool
-		change     func(*site, *queue.Queue) []queue.Op
-		want       int64
+		expiredFrom string
+		arrives     int // when the original arrives
+		change      func(*site, *queue.Queue) []queue.Op
+		want        int64
 	}{
-		"its dead letter":               {movedFrom: "q"},
-		"a client's message":            {want: 1},
-		"a letter from another queue":   {movedFrom: "other", want: 1},
-		"the sync had not brought it":   {movedFrom: "q", incomplete: true, want: 1},
-		"the queue was deleted since":   {movedFrom: "q", want: 1, change: func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }},
-		"the queue is handed back":      {movedFrom: "q", change: func(_ *site, q *queue.Queue) []queue.Op { return q.SetRole(nil, queue.Former) }},
-		"the queue is a replica itself": {movedFrom: "q", want: 1, change: func(_ *site, q *queue.Queue) []queue.Op { return q.SetRole(nil, queue.Copy) }},
+		"its move":                       {"q", beforePromotion, nil, 0},
+		"the original came late":         {"q", afterPromotion, nil, 0},
+		"a gap has taken the original":   {"q", never, nil, 1},
+		"a client's message":             {"", beforePromotion, nil, 1},
+		"a move from another queue":      {"other", beforePromotion, nil, 1},
+		"the queue has been handed back": {"q", beforePromotion, setRole(queue.Former), 0},
+		"the destination is a replica":   {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op { return b.state.Queue("dead").SetRole(nil, queue.Copy) }, 1},
+		"its template was promoted": {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op {
+			d := *b.state.Queue("dead").Definition
+			d.Role, d.Lifetime = queue.Copy, queue.WithoutLinksOrMessages
+			ops, _ := b.state.Queue("dead").Set(nil, &d)
+			return ops
+		}, 0},
+		"the queue is a replica":     {"q", beforePromotion, setRole(queue.Copy), 1},
+		"the queue has been deleted": {"q", beforePromotion, func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
 			f := b.follower("bridge")
-			f.MovedFrom = func(m *queue.Message) string { return string(m.Payload) }
+			f.Families = promotedTemplate{}
+			f.ExpiredFrom = func(m *queue.Message) string { return string(m.Payload) }
+			replicate := func(ops []queue.Op) {
+				a.commit(ops)
+				if err := f.follow(t, b, a, 0); err != nil {
+					t.Fatal(err)
+				}
+			}
 			original := a.declare(queue.Definition{Name: "q", Events: queue.AllEvents})
 			dead := a.declare(queue.Definition{Name: "dead", Events: queue.AllEvents})
-			a.commit(original.Place(nil, 1, &queue.Message{}))
-			if err := f.follow(t, b, a, 0); err != nil {
-				t.Fatal(err)
+			replicate(nil)
+			enqueue := original.Place(nil, 1, &queue.Message{})
+			if c.arrives == beforePromotion {
+				replicate(enqueue)
 			}
 			q := b.state.Queue("q")
-			b.commit(b.state.Queue("dead").SetRole(q.SetRole(purgeRange(nil, q, 0, 2), queue.Live), queue.Live))
-			if c.incomplete {
-				b.commit(setMissing(nil, q, 1, 2))
+			d := *q.Definition
+			d.Came = new(q.Ranges(0, q.Next(), 1))
+			ops, _ := q.Set(nil, &d)
+			b.commit(b.state.Queue("dead").SetRole(q.SetRole(ops, queue.Live), queue.Live))
+			switch c.arrives {
+			case afterPromotion:
+				replicate(enqueue)
+			case never:
+				a.state.Apply(enqueue)
 			}
+			replicate(original.Place(nil, 2, &queue.Message{}))
+			b.commit(purgeRange(nil, q, 0, 3))
 			if c.change != nil {
 				b.commit(c.change(b, q))
 			}
-			a.commit(original.Remove(dead.Place(nil, 1, &queue.Message{Payload: []byte(c.movedFrom)}), 1, queue.Expired))
-			if err := f.follow(t, b, a, 0); err != nil {
-				t.Fatal(err)
-			}
+			replicate(original.Remove(dead.Place(nil, 1, &queue.Message{Payload: []byte(c.expiredFrom)}), 1, queue.Expired))
 			if got := b.state.Queue("dead").Stats().Count; got != c.want {
 				t.Errorf("dead has %d messages, want %d", got, c.want)
 			}

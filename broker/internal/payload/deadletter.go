@@ -23,6 +23,9 @@ const (
 	deadLetterTopic = deadLetterPrefix + "topic" // saves the original topicAnnotation, which a wildcard subscription to dead letters replaces
 )
 
+// ReasonExpired is the DeadLetterReason of a message whose TTL has passed.
+const ReasonExpired = "expired"
+
 // A DeadLetter says from where, why and when a message is discarded.
 type DeadLetter struct {
 	From                *queue.Definition
@@ -69,11 +72,12 @@ func UnmarkDeadLetter(m *queue.Message) {
 // payload.
 func OriginOf(payload []byte) string { return annotationText(payload, DeadLetterQueue) }
 
-// JustMovedFrom returns the name of the queue whose discard has put m into its present queue, or "".
-// A dead letter that a client or an operator has passed on keeps its annotations, but has a later
-// arrival time.
-func JustMovedFrom(m *queue.Message) string {
-	if discarded, _ := queuelink.Lookup(Annotations(m.Payload), DeadLetterTime).Value(); discarded != amqp.Timestamp(m.Arrived) {
+// JustExpiredFrom returns the name of the queue from which m has expired, if m has not moved since.
+// Otherwise it returns "". A message that an operator has moved keeps its annotations, but has a
+// later arrival time.
+func JustExpiredFrom(m *queue.Message) string {
+	discarded, _ := queuelink.Lookup(Annotations(m.Payload), DeadLetterTime).Value()
+	if discarded != amqp.Timestamp(m.Arrived) || annotationText(m.Payload, DeadLetterReason) != ReasonExpired {
 		return ""
 	}
 	return OriginOf(m.Payload)

@@ -7,17 +7,23 @@ import (
 	"qdrouter/broker/queue"
 )
 
-func TestDeadLetterThatWasPassedOnHasNotJustMoved(t *testing.T) {
-	m := queue.Message{Payload: []byte{0, 0x53, amqp.CodeValue, 0x40}, Arrived: 1000}
-	if got := JustMovedFrom(&m); got != "" {
-		t.Errorf("a plain message has moved from %q", got)
-	}
-	MarkDeadLetter(&m, DeadLetter{From: &queue.Definition{Name: "q"}, Time: 1000})
-	if got := JustMovedFrom(&m); got != "q" {
-		t.Errorf("a dead letter has moved from %q, want q", got)
-	}
-	m.Arrived++
-	if got := JustMovedFrom(&m); got != "" {
-		t.Errorf("a dead letter that was sent again has moved from %q", got)
+func TestJustExpiredFrom(t *testing.T) {
+	for name, c := range map[string]struct {
+		reason  string
+		arrived int64
+		want    string
+	}{
+		"a client's message":       {"", 1000, ""},
+		"an expired message":       {ReasonExpired, 1000, "q"},
+		"an operator has moved it": {ReasonExpired, 1001, ""},
+		"a rejected message":       {"rejected", 1000, ""},
+	} {
+		m := queue.Message{Payload: []byte{0, 0x53, amqp.CodeValue, 0x40}, Arrived: c.arrived}
+		if c.reason != "" {
+			MarkDeadLetter(&m, DeadLetter{From: &queue.Definition{Name: "q"}, Reason: c.reason, Time: 1000})
+		}
+		if got := JustExpiredFrom(&m); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
 	}
 }
