@@ -466,7 +466,10 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		}
 		d := f.localDefinition(theirs)
 		d.Role, d.Feed = queue.Copy, feed
-		d.Missing, d.Until = f.missingRange(r, 1)
+		// Events bring all messages of a new queue. In a promoted family, a sync would add the obsolete ones too.
+		if r.flags&flagNew == 0 || !f.isLatecomer(nil, r) {
+			d.Missing, d.Until = f.missingRange(r, 1)
+		}
 		ops, q, _ = f.State.Declare(ops, d)
 		f.Touch(q)
 		return ops

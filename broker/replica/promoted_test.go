@@ -70,11 +70,6 @@ func TestSecondSyncExtendsTheMissingRange(t *testing.T) {
 	}
 }
 
-// promotedTemplate is a promoted template that covers the queues which delete themselves.
-type promotedTemplate struct{ Families }
-
-func (promotedTemplate) Inherits(d *queue.Definition) bool { return d.Lifetime != queue.Manual }
-
 // One batch of the source has a message for the queue "dead", and then expires message 1 of "q", which the promoted site does not contain.
 func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
 	const beforePromotion, afterPromotion, never = 0, 1, 2
@@ -94,19 +89,12 @@ func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
 		"a move from another queue":      {"other", beforePromotion, nil, 1},
 		"the queue has been handed back": {"q", beforePromotion, setRole(queue.Former), 0},
 		"the destination is a replica":   {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op { return b.state.Queue("dead").SetRole(nil, queue.Copy) }, 1},
-		"its template was promoted": {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op {
-			d := *b.state.Queue("dead").Definition
-			d.Role, d.Lifetime = queue.Copy, queue.WithoutLinksOrMessages
-			ops, _ := b.state.Queue("dead").Set(nil, &d)
-			return ops
-		}, 0},
-		"the queue is a replica":     {"q", beforePromotion, setRole(queue.Copy), 1},
-		"the queue has been deleted": {"q", beforePromotion, func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }, 1},
+		"the queue is a replica":         {"q", beforePromotion, setRole(queue.Copy), 1},
+		"the queue has been deleted":     {"q", beforePromotion, func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
 			f := b.follower("bridge")
-			f.Families = promotedTemplate{}
 			f.ExpiredFrom = func(m *queue.Message) string { return string(m.Payload) }
 			replicate := func(ops []queue.Op) {
 				a.commit(ops)
@@ -142,5 +130,37 @@ func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
 				t.Errorf("dead has %d messages, want %d", got, c.want)
 			}
 		})
+	}
+}
+
+// promotedTemplate is a promoted template that covers the queue "dead".
+type promotedTemplate struct{ Families }
+
+func (promotedTemplate) Inherits(d *queue.Definition) bool { return d.Name == "dead" }
+
+// The source's template creates the expiry queue for a message that the promoted site has consumed.
+func TestNewQueueOfAPromotedTemplateSkipsAnObsoleteExpiry(t *testing.T) {
+	a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
+	f := b.follower("bridge")
+	f.Bridge.Definition.Bridge.Sync, f.Families = true, promotedTemplate{}
+	f.ExpiredFrom = func(*queue.Message) string { return "q" }
+	original := a.declare(queue.Definition{Name: "q", Events: queue.AllEvents})
+	if err := f.follow(t, b, a, 0); err != nil {
+		t.Fatal(err)
+	}
+	q := b.state.Queue("q")
+	b.commit(q.SetRole(nil, queue.Live))
+	a.commit(original.Place(nil, 1, &queue.Message{}))
+	if err := f.follow(t, b, a, 0); err != nil {
+		t.Fatal(err)
+	}
+	b.commit(q.Remove(nil, 1, queue.Taken))
+	ops, dead, _ := a.state.Declare(nil, &queue.Definition{Name: "dead", Events: queue.AllEvents})
+	a.commit(original.Remove(dead.Place(ops, 1, &queue.Message{}), 1, queue.Expired))
+	if err := f.follow(t, b, a, 0); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.state.Queue("dead").Stats().Count; got != 0 || f.Needs {
+		t.Errorf("dead has %d messages, and Needs is %v; want no message and no sync", got, f.Needs)
 	}
 }
