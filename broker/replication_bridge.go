@@ -61,8 +61,10 @@ func newBridge(k *core, n *node) *bridge {
 	b := &bridge{n: n, buffered: map[queue.Seq]receivedEvent{}}
 	b.stats.State = BridgeConnecting
 	b.follower = replica.Follower{State: &k.state, Bridge: n.q, Families: families{k, n.q.Definition.Name},
-		ExpiredFrom: payload.JustExpiredFrom,
-		Touch:       func(q *queue.Queue) { k.joinReplicationBatch(q) },
+		IsExpiry: func(m *queue.Message, from, to *queue.Definition) bool {
+			return sameAddress(from.ExpiryAddress, to.Name) && payload.JustExpiredFrom(m) == from.Name
+		},
+		Touch: func(q *queue.Queue) { k.joinReplicationBatch(q) },
 		Ours: func(origin string) bool {
 			return slices.ContainsFunc(k.replication.logs, func(l *node) bool { return l.q.Definition.Feed.Origin == origin })
 		},

@@ -188,8 +188,9 @@ type Definition struct {
 	// are copied from the source site. For the internal queue that counts replicated enqueues,
 	// these are the messages that have already arrived between two gaps. For a promoted queue, they
 	// are the messages that it had at its promotion; nil = unknown, so it accepts none from the
-	// sync. A complete queue with an expiry address lists them too, to recognize the source's late
-	// expiries. It is a pointer so that definitions can be compared with ==.
+	// sync. After a forced promotion, a complete queue with an expiry address lists all the messages
+	// that it had, with Until 0, to recognize the source's late expiries.
+	// It is a pointer so that definitions can be compared with ==.
 	Came *[][2]Seq `json:",omitempty"`
 }
 

@@ -89,7 +89,7 @@ type record struct {
 	counts      uint64 // the message's packed delivery counts; see [queue.Op.Counts]
 	annotations []byte
 	first, end  int     // its range in Batch.messages
-	expiry      *record // kindEnqueue: the dequeue that may have caused its last message; see Batch.linkExpiries
+	expiry      *record // kindEnqueue: the next dequeue of an expired message, which may be the original of its last message
 }
 
 // A Batch holds the decoded changes that one batch of queue operations made at the replication

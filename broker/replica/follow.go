@@ -24,8 +24,9 @@ type Follower struct {
 	// no such queues.
 	Families Families
 
-	// ExpiredFrom returns the name of the queue from which a message has just expired, or "".
-	ExpiredFrom func(*queue.Message) string
+	// IsExpiry reports whether m has just expired from the source's queue with the name of from, and
+	// the local definition from has the queue to as its expiry address.
+	IsExpiry func(m *queue.Message, from, to *queue.Definition) bool
 
 	// Touch is called for each queue that the operations affect.
 	Touch func(*queue.Queue)
@@ -228,7 +229,7 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 		}
 		if r.kind == kindEnqueue && f.isPromoted(to) {
 			f.noteLate(to.q, b.seqs[r.first:r.end])
-			if f.endsWithObsoleteExpiry(r, b, origin) {
+			if f.endsWithObsoleteExpiry(to.q, r, b, origin) {
 				r.end--
 			}
 		}
@@ -466,7 +467,8 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		}
 		d := f.localDefinition(theirs)
 		d.Role, d.Feed = queue.Copy, feed
-		// Events bring all messages of a new queue. In a promoted family, a sync would add the obsolete ones too.
+		// A new queue needs no sync, because events bring all its messages. In a promoted family, a
+		// sync would also bring the expired messages that Apply skips.
 		if r.flags&flagNew == 0 || !f.isLatecomer(nil, r) {
 			d.Missing, d.Until = f.missingRange(r, 1)
 		}

@@ -17,7 +17,7 @@ func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 }
 
 // isPromoted reports whether the target is a replica that was promoted, even if it has been handed
-// back since, or one that is about to follow its promoted topic or template.
+// back since, or a replica that will be promoted because its parent has been.
 func (f *Follower) isPromoted(t target) bool {
 	if t.q == nil || t.counter != nil {
 		return false
@@ -47,17 +47,18 @@ func (f *Follower) hasReceived(q *queue.Queue, s queue.Seq) bool {
 	return hasCome(q.Definition, s) || (late[0] <= s && s < late[1])
 }
 
-// endsWithObsoleteExpiry reports whether the last message of the enqueue record r has expired from a
-// queue whose promoted replica has had that message, and no longer contains it. This site has then
-// consumed or discarded the message itself. A consumer's rejection at the source is never obsolete,
-// because this site may have dropped the message without delivering it.
-func (f *Follower) endsWithObsoleteExpiry(r *record, b *Batch, origin string) bool {
+// endsWithObsoleteExpiry reports whether the last message of the enqueue record r for the queue to
+// must be skipped. That is so if it has expired from a queue whose promoted replica has had it, no
+// longer contains it, and would itself have moved it to that same queue at its expiry.
+func (f *Follower) endsWithObsoleteExpiry(to *queue.Queue, r *record, b *Batch, origin string) bool {
 	if r.expiry == nil {
 		return false
 	}
 	from, original := f.findTarget(r.expiry.queue, origin), r.expiry.seq
-	return f.isPromoted(from) && f.hasReceived(from.q, original) && from.q.Leaving(original) &&
-		f.ExpiredFrom(&b.messages[r.end-1]) == r.expiry.queue
+	if from.q == nil || from.counter != nil || from.q.Definition.Role == queue.Copy {
+		return false
+	}
+	return f.hasReceived(from.q, original) && from.q.Leaving(original) && f.IsExpiry(&b.messages[r.end-1], from.q.Definition, to.Definition)
 }
 
 // completePromoted applies a part of the source queue's contents to a former replica that was

@@ -95,7 +95,7 @@ func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
 			f := b.follower("bridge")
-			f.ExpiredFrom = func(m *queue.Message) string { return string(m.Payload) }
+			f.IsExpiry = func(m *queue.Message, from, _ *queue.Definition) bool { return string(m.Payload) == from.Name }
 			replicate := func(ops []queue.Op) {
 				a.commit(ops)
 				if err := f.follow(t, b, a, 0); err != nil {
@@ -143,7 +143,7 @@ func TestNewQueueOfAPromotedTemplateSkipsAnObsoleteExpiry(t *testing.T) {
 	a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
 	f := b.follower("bridge")
 	f.Bridge.Definition.Bridge.Sync, f.Families = true, promotedTemplate{}
-	f.ExpiredFrom = func(*queue.Message) string { return "q" }
+	f.IsExpiry = func(*queue.Message, *queue.Definition, *queue.Definition) bool { return true }
 	original := a.declare(queue.Definition{Name: "q", Events: queue.AllEvents})
 	if err := f.follow(t, b, a, 0); err != nil {
 		t.Fatal(err)
