@@ -40,8 +40,8 @@ func (f *Follower) noteLate(q *queue.Queue, seqs []queue.Seq) {
 	f.late[q.ID] = run
 }
 
-// hasReceived reports whether the promoted queue q is known to have had the source's message s, at
-// its promotion or since.
+// hasReceived reports whether the promoted queue q is known to have held the source's message s at
+// its promotion, or to have been sent it since.
 func (f *Follower) hasReceived(q *queue.Queue, s queue.Seq) bool {
 	late := f.late[q.ID]
 	return hasCome(q.Definition, s) || (late[0] <= s && s < late[1])
@@ -49,7 +49,7 @@ func (f *Follower) hasReceived(q *queue.Queue, s queue.Seq) bool {
 
 // endsWithObsoleteExpiry reports whether the last message of the enqueue record r for the queue to
 // must be skipped. That is so if it has expired from a queue whose promoted replica has had it, no
-// longer contains it, and would itself have moved it to that same queue at its expiry.
+// longer contains it, and has that same queue as its expiry address.
 func (f *Follower) endsWithObsoleteExpiry(to *queue.Queue, r *record, b *Batch, origin string) bool {
 	if r.expiry == nil {
 		return false
