@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
@@ -21,6 +22,18 @@ func (r *routerPeer) consumeSettled(user, address string) uint32 {
 		Source: &amqp.Source{Address: brokerLinkTo(address)}, Target: &amqp.Target{}, Properties: queuelink.TopicClient{Container: user}.Properties(user)})
 	want[*amqp.Attach](r.peer)
 	return r.handles
+}
+
+// paceTurns ends a hold of the broker's turns, and from then on lets the background goroutines take a
+// turn only when all output has been written. A connection encodes outcomes when a write starts, so
+// deliveries would overtake the outcomes that wait for a slow writer. The test must run in virtual time.
+func paceTurns(t *testing.T, b *broker.Broker, release func()) {
+	go func() {
+		for release(); t.Context().Err() == nil; release() {
+			release = b.HoldTurns()
+			time.Sleep(10 * time.Microsecond) // ends only when all other goroutines wait
+		}
+	}()
 }
 
 // The tests run in virtual time, where no burst ends by its age.
@@ -86,7 +99,7 @@ func TestLargeTopicDeliversInBursts(t *testing.T) {
 					}
 				}
 				r.wantOthersServed()
-				release()
+				paceTurns(t, b, release)
 				for accepted, delivered := 0, 0; delivered < c.messages; {
 					p, payload, err := r.next()
 					mustSucceed(t, err)
