@@ -1,19 +1,26 @@
 package directory
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // unrelatedTopic is the entry of a template's topic at a broker that replicates with no other.
 var unrelatedTopic = Entry{Topic: true, Durable: true, Since: 2, Use: Subscribed, OfTemplate: true}
 
 // putCopy lists a replicated template, or a topic of it, as a copy from the given log, if there is one.
+// A site's log has the site's name in lower case.
 func (r *router) putCopy(key Key, role Role, from string, epoch uint32) {
-	e := topicSince(1, Subscribed)
-	e.Role, e.OfTemplate, e.Lineage = role, !key.Template, Lineage{Queue: 1, From: from, Epoch: epoch}
-	if !key.Template {
-		e.Queue = 2
+	numberAt := func(log string) uint32 { // differs between the sites, and between a template and its topic
+		if key.Template {
+			return 2 * uint32(log[0])
+		}
+		return 2*uint32(log[0]) + 1
 	}
+	e := topicSince(1, Subscribed)
+	e.Role, e.OfTemplate, e.Lineage = role, !key.Template, Lineage{Queue: numberAt(strings.ToLower(r.Router)), From: from, Epoch: epoch}
 	if from != "" {
-		e.FromQueue = e.Queue
+		e.FromQueue = numberAt(from)
 	}
 	r.put(key, e)
 }
@@ -23,10 +30,10 @@ func TestListedReplicaDoesNotHideItsLiveTemplate(t *testing.T) {
 	for _, name := range []string{"x.y", "x.*"} {
 		n := newNetwork(t)
 		r, template := n.chain("A", "B", "C"), Key{"x", true}
-		r[0].header.Logs = []string{"log"}
+		r[0].header.Logs = []string{"a"}
 		r[0].putCopy(template, Live, "", 0)
-		r[1].putCopy(template, Standby, "log", 0)
-		r[1].putCopy(named(name), Standby, "log", 0)
+		r[1].putCopy(template, Standby, "a", 0)
+		r[1].putCopy(named(name), Standby, "a", 0)
 		r[2].put(named(name), unrelatedTopic)
 		if hosts := r[0].Resolve("x.y").Hosts(true); len(hosts) > 0 {
 			t.Errorf("%s: publishers use %v before C has copied its subscriptions to A", name, hosts)
