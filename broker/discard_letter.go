@@ -164,6 +164,9 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 			return
 		}
 	}
+	if c.reason == queue.Expired {
+		n.forgetReceived(k)
+	}
 	b := k.batchForAll(append(matched[:len(matched):len(matched)], n), letter.Durable)
 	var failure *amqp.Error
 	if len(matched) == 0 {

@@ -168,6 +168,9 @@ func (n *node) needsPolling() bool {
 // removeMessage proposes to dequeue a message, schedules the node, and returns the batch that holds
 // the operation. durable says whether the message is durable.
 func (n *node) removeMessage(k *core, seq queue.Seq, durable bool, r queue.Reason) *batch {
+	if r == queue.Expired {
+		n.forgetReceived(k)
+	}
 	b := k.batchFor(n, durable)
 	b.ops = n.q.Remove(b.ops, seq, r)
 	n.schedule(k)

@@ -236,6 +236,24 @@ func (n *node) promote(k *core, hasAll bool) {
 	}
 }
 
+// forgetReceived makes a promoted queue forget which of its source's messages it has had, so that
+// none of the source's late expiries is skipped (QUEUE 2.12). It must be called before an expired
+// message leaves for anywhere but a queue, because the source may then have the only copy.
+func (n *node) forgetReceived(k *core) {
+	if feed := k.bridgeOf(n.q); feed != nil {
+		feed.follower.ForgetLate(n.q)
+	}
+	if n.q.Definition.Came == nil || n.q.Definition.Until != 0 {
+		return
+	}
+	d := *n.q.Definition
+	d.Came = nil
+	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op {
+		ops, _ = n.q.Set(ops, &d)
+		return ops
+	})
+}
+
 // BridgeState says whether a replication bridge is applying the other site's events, or why not.
 // Its values are stable, so programs may compare them.
 type BridgeState string

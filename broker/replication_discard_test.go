@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"cmp"
+	"fmt"
 	"testing"
 
 	"qdrouter/amqp"
@@ -92,5 +93,56 @@ func TestPromotedSiteDecidesTheFateOfItsMessages(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// QUEUE 2.12: the promoted site drops an expired message, and its settings are repaired before the first site returns.
+func TestPromotedSiteTakesTheExpiryOfAMessageThatItDropped(t *testing.T) {
+	t.Parallel()
+	q := queue.Definition{Name: "q", Events: queue.AllEvents, DefaultTTL: 20_000, ExpiryAddress: "dead"}
+	dead := queue.Definition{Name: "dead", Events: queue.AllEvents}
+	topic := queue.Definition{Name: "topic", Events: queue.AllEvents, Topic: queue.Topic{Enabled: true}}
+	for name, spoil := range map[string]func(q, dead *queue.Definition){
+		"no expiry address":             func(q, _ *queue.Definition) { q.ExpiryAddress = "" },
+		"a topic without subscriptions": func(q, _ *queue.Definition) { q.ExpiryAddress = topic.Name },
+		"too small a destination":       func(_, dead *queue.Definition) { dead.MaxSize = 10 },
+	} {
+		for _, arrivesLate := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/late=%v", name, arrivesLate), func(t *testing.T) {
+				inVirtualTime(t, func(t *testing.T) {
+					first, firstAddr := start(t, broker.Options{}, logQueue(false), q, dead, topic)
+					second, _ := start(t, broker.Options{}, bridgeQueue(false))
+					path := bridgePathTo(t, second, firstAddr)
+					if !arrivesLate {
+						fillEach(t, firstAddr, "q", 1, 1)
+					}
+					caughtUp(t, first, second)
+					disconnectBridge(t, first, path)
+					promote(t, second, "bridge", true)
+					spoiltQueue, spoiltDead := q, dead
+					spoil(&spoiltQueue, &spoiltDead)
+					mustSucceed(t, second.UpdateFor("", spoiltQueue))
+					mustSucceed(t, second.UpdateFor("", spoiltDead))
+					if arrivesLate {
+						fillEach(t, firstAddr, "q", 1, 1)
+					}
+					// A queue that is live at both sites stops the bridge between the message and its expiry.
+					obstacle := queue.Definition{Name: "obstacle", Events: queue.AllEvents}
+					mustSucceed(t, first.Declare(obstacle))
+					mustSucceed(t, second.Declare(obstacle))
+					until(t, "the dead letter at the first site", func() bool { return depth(first, "dead") == 1 })
+					path.hold(false)
+					until(t, "the bridge to wait", func() bool { return second.Bridges()[0].State == broker.BridgeWaiting })
+					until(t, "the message to leave the second site", func() bool { return depth(second, "q") == 0 })
+					mustSucceed(t, second.UpdateFor("", q))
+					mustSucceed(t, second.UpdateFor("", dead))
+					mustSucceed(t, second.Delete(obstacle.Name, false, false))
+					caughtUp(t, first, second)
+					if got := depth(second, "dead"); got != 1 {
+						t.Errorf("dead has %d messages, want the first site's", got)
+					}
+				})
+			})
+		}
 	}
 }

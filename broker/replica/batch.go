@@ -88,8 +88,7 @@ type record struct {
 	reason      queue.Reason
 	counts      uint64 // the message's packed delivery counts; see [queue.Op.Counts]
 	annotations []byte
-	first, end  int     // its range in Batch.messages
-	expiry      *record // kindEnqueue: the next dequeue of an expired message, which may be the original of its last message
+	first, end  int // the record's messages are Batch.messages[first:end]
 }
 
 // A Batch holds the decoded changes that one batch of queue operations made at the replication
@@ -168,19 +167,16 @@ func (b *Batch) Add(e *Event) error {
 	return nil
 }
 
-// linkExpiries points each enqueue record at the next dequeue of an expired message. A source
-// records the move to an expiry queue just before that dequeue, so only a record's last message can
-// be the moved one.
-func (b *Batch) linkExpiries() {
-	var next *record
-	for i := len(b.records) - 1; i >= 0; i-- {
-		switch r := &b.records[i]; {
-		case r.kind == kindEnqueue:
-			r.expiry = next
-		case r.kind == kindDequeue && r.reason == queue.Expired:
-			next = r
+// expiryAfter returns the dequeue of an expired message that follows the enqueue record i before
+// any further enqueue, or nil. A source records the move to an expiry queue just before that
+// dequeue, so only the last message of record i can be the moved one.
+func (b *Batch) expiryAfter(i int) *record {
+	for i++; i < len(b.records) && b.records[i].kind != kindEnqueue; i++ {
+		if r := &b.records[i]; r.kind == kindDequeue && r.reason == queue.Expired {
+			return r
 		}
 	}
+	return nil
 }
 
 // Reset empties a batch for reuse, once its operations are applied.

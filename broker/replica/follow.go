@@ -24,8 +24,9 @@ type Follower struct {
 	// no such queues.
 	Families Families
 
-	// IsExpiry reports whether m has just expired from the source's queue with the name of from, and
-	// the local definition from has the queue to as its expiry address.
+	// IsExpiry reports whether two things hold: the annotations of m say that it has just expired from
+	// a queue named from.Name, and the expiry address of from is the queue to. Both definitions are
+	// those of this site.
 	IsExpiry func(m *queue.Message, from, to *queue.Definition) bool
 
 	// Touch is called for each queue that the operations affect.
@@ -43,8 +44,8 @@ type Follower struct {
 	askedForDefinitions bool // Lacks was set for an unknown queue, and no definition has arrived since
 
 	// late has, for each promoted queue, the latest range [from, until) of consecutive messages that
-	// the source has sent since the promotion. A restart forgets it, which can only repeat an expired
-	// message.
+	// the source has sent since the promotion. Forgetting a range, as a restart does, can only repeat
+	// an expired message.
 	late map[queue.ID][2]queue.Seq
 
 	// Reintroduced lists promoted queues whose handover the bridge must request again, because the
@@ -202,7 +203,6 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 			b.messages[i].Durable = true
 		}
 	}
-	b.linkExpiries()
 	var to target
 	for i := range b.records {
 		r := &b.records[i]
@@ -227,9 +227,9 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 			}
 			continue
 		}
-		if r.kind == kindEnqueue && f.isPromoted(to) {
-			f.noteLate(to.q, b.seqs[r.first:r.end])
-			if f.endsWithObsoleteExpiry(to.q, r, b, origin) {
+		if r.kind == kindEnqueue && to.counter == nil {
+			f.noteLate(to, b.seqs[r.first:r.end])
+			if f.isObsoleteExpiry(&b.messages[r.end-1], to, b.expiryAfter(i), origin) {
 				r.end--
 			}
 		}

@@ -90,6 +90,7 @@ func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
 		"the queue has been handed back": {"q", beforePromotion, setRole(queue.Former), 0},
 		"the destination is a replica":   {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op { return b.state.Queue("dead").SetRole(nil, queue.Copy) }, 1},
 		"the queue is a replica":         {"q", beforePromotion, setRole(queue.Copy), 1},
+		"the queue is incomplete":        {"q", beforePromotion, func(_ *site, q *queue.Queue) []queue.Op { return setMissing(nil, q, 1, 2) }, 1},
 		"the queue has been deleted":     {"q", beforePromotion, func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
