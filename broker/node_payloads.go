@@ -135,6 +135,7 @@ func (n *node) restorePayload(k *core, seq queue.Seq, payload []byte) {
 	if payload == nil {
 		if !n.q.Leaving(seq) {
 			n.drops().damaged++
+			n.forgetReceived(k)
 		}
 		n.removeMessage(k, seq, true, queue.Purged) // the store found it damaged and has quarantined it
 		return

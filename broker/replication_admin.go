@@ -219,39 +219,28 @@ func (n *node) promote(k *core, hasAll bool) {
 		d.Came = &came
 	} else if d.Missing, d.Until, d.Came = 0, 0, nil; d.Role == queue.Copy && !hasAll {
 		d.Missing = n.q.Next()
-		if d.ExpiryAddress != "" { // the source may continue to expire these messages (QUEUE 2.12)
-			came := n.q.Ranges(0, d.Missing, maxCameRanges)
-			d.Came = &came
-		}
 	}
 	d.Claims = hasAll && d.Until == 0
+	feed := k.bridgeOf(n.q)
+	if feed != nil && d.Role == queue.Copy && !hasAll {
+		feed.follower.Remember(n.q)
+	}
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op {
 		if d != *n.q.Definition {
 			ops, _ = n.q.Set(ops, &d)
 		}
 		return n.q.SetRole(ops, queue.Live)
 	})
-	if feed := k.bridgeOf(n.q); feed != nil {
+	if feed != nil {
 		feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
 	}
 }
 
-// forgetReceived makes a promoted queue forget which of its source's messages it has had, so that
-// none of the source's late expiries is skipped (QUEUE 2.12). It must be called before an expired
-// message leaves for anywhere but a queue, because the source may then have the only copy.
+// forgetReceived calls [replica.Follower.Forget] for the queue, if a bridge has fed it.
 func (n *node) forgetReceived(k *core) {
 	if feed := k.bridgeOf(n.q); feed != nil {
-		feed.follower.ForgetLate(n.q)
+		feed.follower.Forget(n.q)
 	}
-	if n.q.Definition.Came == nil || n.q.Definition.Until != 0 {
-		return
-	}
-	d := *n.q.Definition
-	d.Came = nil
-	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op {
-		ops, _ = n.q.Set(ops, &d)
-		return ops
-	})
 }
 
 // BridgeState says whether a replication bridge is applying the other site's events, or why not.

@@ -146,3 +146,59 @@ func TestPromotedSiteTakesTheExpiryOfAMessageThatItDropped(t *testing.T) {
 		}
 	}
 }
+
+// QUEUE 2.12: a message expires from q to retry, and from there to dead. The promoted site drops it at the second step.
+func TestSkippedExpiryDoesNotCountAsReceived(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T) {
+		q := queue.Definition{Name: "q", Events: queue.AllEvents, DefaultTTL: 5000, ExpiryAddress: "retry"}
+		retry := queue.Definition{Name: "retry", Events: queue.AllEvents, DefaultTTL: 5000, ExpiryAddress: "dead"}
+		first, firstAddr := start(t, broker.Options{}, logQueue(false), q, retry, queue.Definition{Name: "dead", Events: queue.AllEvents})
+		second, _ := start(t, broker.Options{}, bridgeQueue(false))
+		path := bridgePathTo(t, second, firstAddr)
+		fillEach(t, firstAddr, "q", 1, 1)
+		caughtUp(t, first, second)
+		disconnectBridge(t, first, path)
+		promote(t, second, "bridge", true)
+		spoilt := retry
+		spoilt.ExpiryAddress = ""
+		mustSucceed(t, second.UpdateFor("", spoilt))
+		until(t, "the dead letter at the first site", func() bool { return depth(first, "dead") == 1 })
+		until(t, "the message to leave the second site", func() bool { return depth(second, "q")+depth(second, "retry") == 0 })
+		mustSucceed(t, second.UpdateFor("", retry))
+		path.hold(false)
+		caughtUp(t, first, second)
+		if got := depth(second, "dead"); got != 1 {
+			t.Errorf("dead has %d messages, want the first site's", got)
+		}
+	})
+}
+
+// QUEUE 2.12: the promoted site loses a transient message in a restart.
+func TestRestartedSiteTakesALateExpiry(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T) {
+		q := queue.Definition{Name: "q", Events: queue.AllEvents, DefaultTTL: 20_000, ExpiryAddress: "dead"}
+		first, firstAddr := start(t, broker.Options{}, logQueue(false), q, queue.Definition{Name: "dead", Events: queue.AllEvents})
+		stored := broker.Options{Dir: t.TempDir()}
+		second, _ := start(t, stored, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "dead", Durable: true}, bridgeQueue(false))
+		path := bridgePathTo(t, second, firstAddr)
+		p := open(t, firstAddr)
+		p.sender(0, "q")
+		p.put(0, 0, nil, (&amqp.Message{Body: "transient"}).Append(nil))
+		caughtUp(t, first, second)
+		disconnectBridge(t, first, path)
+		promote(t, second, "bridge", true)
+		second.Close()
+		second, _ = start(t, stored, bridgeQueue(false))
+		if got := depth(second, "q"); got != 0 {
+			t.Fatalf("q has %d messages after the restart, want none", got)
+		}
+		until(t, "the dead letter at the first site", func() bool { return depth(first, "dead") == 1 })
+		bridgePathTo(t, second, firstAddr)
+		caughtUp(t, first, second)
+		if got := depth(second, "dead"); got != 1 {
+			t.Errorf("dead has %d messages, want the first site's", got)
+		}
+	})
+}

@@ -42,9 +42,7 @@ func (x *replication) remove(k *core, n *node) {
 		x.logs = slices.Delete(x.logs, i, i+1)
 		x.scheduleQueues(k)
 	}
-	if feed := k.bridgeOf(n.q); feed != nil {
-		feed.follower.ForgetLate(n.q)
-	}
+	n.forgetReceived(k)
 	if b := n.bridge; b != nil {
 		x.bridges = slices.DeleteFunc(x.bridges, func(o *bridge) bool { return o == b })
 		b.detach(k)

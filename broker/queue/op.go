@@ -184,12 +184,11 @@ type Definition struct {
 	// promoted without a handover keeps in Missing where a sync that it has not heard of must
 	// start. In a replication log, Until is 1 while a sync is being written.
 	Missing, Until Seq `json:",omitempty"`
-	// Came lists ranges of the source site's messages that have already arrived here. While Until is
-	// not 0, a sync skips them. For the internal queue that counts replicated enqueues, they are the
-	// messages that have arrived between two gaps. For a promoted queue, they are the messages that
-	// it had at its promotion; nil = unknown, so it accepts none from the sync. A complete queue that
-	// was promoted by force lists them, with Until 0, to recognize the source's late expiries.
-	// It is a pointer so that definitions can be compared with ==.
+	// Came lists the ranges within [Missing, Until) that must be skipped when the queue's contents
+	// are copied from the source site. For the internal queue that counts replicated enqueues,
+	// these are the messages that have already arrived between two gaps. For a promoted queue, they
+	// are the messages that it had at its promotion; nil = unknown, so it accepts none from the
+	// sync. It is a pointer so that definitions can be compared with ==.
 	Came *[][2]Seq `json:",omitempty"`
 }
 

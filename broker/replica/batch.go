@@ -167,18 +167,6 @@ func (b *Batch) Add(e *Event) error {
 	return nil
 }
 
-// expiryAfter returns the dequeue of an expired message that follows the enqueue record i before
-// any further enqueue, or nil. A source records the move to an expiry queue just before that
-// dequeue, so only the last message of record i can be the moved one.
-func (b *Batch) expiryAfter(i int) *record {
-	for i++; i < len(b.records) && b.records[i].kind != kindEnqueue; i++ {
-		if r := &b.records[i]; r.kind == kindDequeue && r.reason == queue.Expired {
-			return r
-		}
-	}
-	return nil
-}
-
 // Reset empties a batch for reuse, once its operations are applied.
 func (b *Batch) Reset() {
 	clear(b.records)

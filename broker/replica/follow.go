@@ -43,10 +43,9 @@ type Follower struct {
 	Synced              bool
 	askedForDefinitions bool // Lacks was set for an unknown queue, and no definition has arrived since
 
-	// late has, for each promoted queue, the latest range [from, until) of consecutive messages that
-	// the source has sent since the promotion. Forgetting a range, as a restart does, can only repeat
-	// an expired message.
-	late map[queue.ID][2]queue.Seq
+	// received has, for each promoted queue, ranges [from, until) of the source's messages that the
+	// queue is known to have had; see expiry.go.
+	received map[queue.ID][][2]queue.Seq
 
 	// Reintroduced lists promoted queues whose handover the bridge must request again, because the
 	// source ignored the request while their replication was off.
@@ -228,10 +227,10 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 			continue
 		}
 		if r.kind == kindEnqueue && to.counter == nil {
-			f.noteLate(to, b.seqs[r.first:r.end])
 			if f.isObsoleteExpiry(&b.messages[r.end-1], to, b.expiryAfter(i), origin) {
 				r.end--
 			}
+			f.rememberLate(to, b.seqs[r.first:r.end])
 		}
 		f.Touch(to.q)
 		ops = f.applyRecord(ops, to, r, b)
@@ -422,12 +421,12 @@ func extendMissing(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.
 // isMissing reports whether message s is among those that must still be copied from the source
 // site.
 func isMissing(d *queue.Definition, s queue.Seq) bool {
-	return d.Missing <= s && s < d.Until && !hasCome(d, s)
+	return d.Missing <= s && s < d.Until && (d.Came == nil || !inRanges(*d.Came, s))
 }
 
-// hasCome reports whether [queue.Definition.Came] lists message s.
-func hasCome(d *queue.Definition, s queue.Seq) bool {
-	return d.Came != nil && slices.ContainsFunc(*d.Came, func(c [2]queue.Seq) bool { return c[0] <= s && s < c[1] })
+// inRanges reports whether one of the ranges [from, until) contains s.
+func inRanges(ranges [][2]queue.Seq, s queue.Seq) bool {
+	return slices.ContainsFunc(ranges, func(r [2]queue.Seq) bool { return r[0] <= s && s < r[1] })
 }
 
 // purgeRange appends the operations that remove the messages in [from, to).
@@ -519,6 +518,7 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	stale := d.Role == queue.Copy || (some && (!f.wasReplicaOf(q, theirs) || r.flags&flagEmpty != 0))
 	d = withSourceSettings(d, theirs)
 	d.Role, d.Feed, d.Claims, d.Came = queue.Copy, feed, false, nil
+	f.Forget(q)
 	d.Missing, d.Until = f.missingRange(r, 1)
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)

@@ -16,56 +16,6 @@ func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 	return d.Role == queue.Live && d.Events == queue.AllEvents && d.Feed == feed && q.Succeeds(r.seq)
 }
 
-// isPromoted reports whether the target is a former replica that was promoted, even if it has been
-// handed back since.
-func (t target) isPromoted() bool {
-	return t.q != nil && t.counter == nil && t.q.Definition.Role != queue.Copy
-}
-
-// noteLate records that the source has sent these messages to the target, if that is promoted.
-func (f *Follower) noteLate(to target, seqs []queue.Seq) {
-	if !to.isPromoted() {
-		return
-	}
-	run := f.late[to.q.ID]
-	for _, s := range seqs {
-		if s != run[1] {
-			run[0] = s
-		}
-		run[1] = s + 1
-	}
-	if f.late == nil {
-		f.late = map[queue.ID][2]queue.Seq{}
-	}
-	f.late[to.q.ID] = run
-}
-
-// ForgetLate forgets which messages the source has sent to q since its promotion.
-func (f *Follower) ForgetLate(q *queue.Queue) { delete(f.late, q.ID) }
-
-// remembers reports whether the promoted queue q is known to have held the source's message s at
-// its promotion, or to have been sent it since. A queue forgets its messages when it drops one that
-// has expired. An incomplete queue cannot forget Came, which its sync needs, so that list does not count.
-func (f *Follower) remembers(q *queue.Queue, s queue.Seq) bool {
-	late := f.late[q.ID]
-	return (q.Definition.Until == 0 && hasCome(q.Definition, s)) || (late[0] <= s && s < late[1])
-}
-
-// isObsoleteExpiry reports whether the source's message m for the target must be skipped, because
-// this site has already dealt with its original. expiry is the dequeue that may be that original's,
-// or nil. The original's queue must be promoted, remember the original and no longer contain it.
-// The target must be its expiry queue, and be promoted or have a parent that is.
-func (f *Follower) isObsoleteExpiry(m *queue.Message, to target, expiry *record, origin string) bool {
-	if expiry == nil {
-		return false
-	}
-	from := f.findTarget(expiry.queue, origin)
-	if !from.isPromoted() || !f.remembers(from.q, expiry.seq) || !from.q.Leaving(expiry.seq) || !f.IsExpiry(m, from.q.Definition, to.q.Definition) {
-		return false
-	}
-	return to.isPromoted() || (f.Families != nil && f.Families.Inherits(to.q.Definition))
-}
-
 // completePromoted applies a part of the source queue's contents to a former replica that was
 // promoted and no longer follows the source. The queue takes only the messages that it has never
 // had. If the queue has since been handed back, it passes them on as replication events.
