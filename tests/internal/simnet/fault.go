@@ -34,7 +34,8 @@ func (n *Network) Block(paths Paths) (end func()) {
 	return n.impose(&condition{paths: paths, blocks: true})
 }
 
-// Delay adds latency to paths until end is called.
+// Delay adds latency to paths until end is called. On a path without a bandwidth, a write waits until the previous one has arrived,
+// so a test that times pipelined traffic must also call [Network.Limit].
 func (n *Network) Delay(paths Paths, delay time.Duration) (end func()) {
 	return n.impose(&condition{paths: paths, delay: delay})
 }

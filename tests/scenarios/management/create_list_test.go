@@ -26,7 +26,9 @@ const operatorTrip = 80 * time.Millisecond
 
 // createQueues creates the queues acme/q1 to acme/qCOUNT from a distant host, and returns what qdmanage prints.
 func createQueues(ctx context.Context, t *Simulation, port int, agent string, count int) (out, notes string, err error) {
-	t.Network.Delay(func(from, to string) bool { return from == "operator" || to == "operator" }, operatorTrip/2)
+	distant := func(from, to string) bool { return from == "operator" || to == "operator" }
+	t.Network.Delay(distant, operatorTrip/2)
+	t.Network.Limit(distant, 1<<30) // without a bandwidth, a write waits until the previous one has arrived
 	conn, err := agents.Dial(ctx, agents.Options{Timeout: 5 * time.Second, Connect: func(ctx context.Context) (net.Conn, error) {
 		return t.Network.Host("operator").Dial(ctx, fmt.Sprint("127.0.0.1:", port))
 	}})
