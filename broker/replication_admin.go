@@ -236,7 +236,8 @@ func (n *node) promote(k *core, hasAll bool) {
 	}
 }
 
-// forgetReceived calls [replica.Follower.Forget] for the queue, if a bridge has fed it.
+// forgetReceived makes the bridge that has fed a promoted queue forget which messages the queue has
+// had. [replica.Follower.Forget] says when that is necessary.
 func (n *node) forgetReceived(k *core) {
 	if feed := k.bridgeOf(n.q); feed != nil {
 		feed.follower.Forget(n.q)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
@@ -96,7 +97,7 @@ func TestPromotedSiteDecidesTheFateOfItsMessages(t *testing.T) {
 	}
 }
 
-// QUEUE 2.12: the promoted site drops an expired message, and its settings are repaired before the first site returns.
+// QUEUE 2.12: the promoted site drops an expired message, and its settings are repaired before the first site's move arrives.
 func TestPromotedSiteTakesTheExpiryOfAMessageThatItDropped(t *testing.T) {
 	t.Parallel()
 	q := queue.Definition{Name: "q", Events: queue.AllEvents, DefaultTTL: 20_000, ExpiryAddress: "dead"}
@@ -130,6 +131,7 @@ func TestPromotedSiteTakesTheExpiryOfAMessageThatItDropped(t *testing.T) {
 					obstacle := queue.Definition{Name: "obstacle", Events: queue.AllEvents}
 					mustSucceed(t, first.Declare(obstacle))
 					mustSucceed(t, second.Declare(obstacle))
+					time.Sleep(time.Duration(q.DefaultTTL) * time.Millisecond)
 					until(t, "the dead letter at the first site", func() bool { return depth(first, "dead") == 1 })
 					path.hold(false)
 					until(t, "the bridge to wait", func() bool { return second.Bridges()[0].State == broker.BridgeWaiting })

@@ -25,8 +25,8 @@ func (f *Follower) setReceived(q *queue.Queue, ranges [][2]queue.Seq) {
 }
 
 // Forget stops the skipping of expiries for all the messages that q has had so far. It must be
-// called when an expired or damaged message leaves q for anywhere but a queue, because the source
-// may then have the only copy.
+// called when q drops an expired or damaged message, or publishes an expired one to a topic, because
+// the source may then have the only copy.
 func (f *Follower) Forget(q *queue.Queue) { delete(f.received, q.ID) }
 
 // rememberLate records that the source has sent these messages to the target, if that is promoted.
@@ -54,7 +54,7 @@ func (t target) isPromoted() bool {
 // isObsoleteExpiry reports whether the source's message m for the target must be skipped, because
 // this site has already dealt with its original. expiry is the dequeue that may be that original's,
 // or nil. The original's queue must be promoted, remember the original and no longer contain it.
-// The target must be its expiry queue, and be promoted or have a parent that is.
+// The target must be that queue's expiry queue, and be promoted or have a promoted parent.
 func (f *Follower) isObsoleteExpiry(m *queue.Message, to target, expiry *record, origin string) bool {
 	if expiry == nil {
 		return false
