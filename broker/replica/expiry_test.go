@@ -12,21 +12,32 @@ func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
 	setRole := func(r queue.Role) func(*site, *queue.Queue) []queue.Op {
 		return func(_ *site, q *queue.Queue) []queue.Op { return q.SetRole(nil, r) }
 	}
+	redefineDestination := func(change func(*queue.Definition)) func(*site, *queue.Queue) []queue.Op {
+		return func(b *site, _ *queue.Queue) []queue.Op {
+			dead := b.state.Queue("dead")
+			d := *dead.Definition
+			change(&d)
+			ops, _ := dead.Set(nil, &d)
+			return ops
+		}
+	}
 	for name, c := range map[string]struct {
 		expiredFrom string
 		arrives     int // when the original arrives
 		change      func(*site, *queue.Queue) []queue.Op
 		want        int64
 	}{
-		"its move":                       {"q", beforePromotion, nil, 0},
-		"the original came late":         {"q", afterPromotion, nil, 0},
-		"a gap has taken the original":   {"q", never, nil, 1},
-		"a client's message":             {"", beforePromotion, nil, 1},
-		"a move from another queue":      {"other", beforePromotion, nil, 1},
-		"the queue has been handed back": {"q", beforePromotion, setRole(queue.Former), 0},
-		"the destination is a replica":   {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op { return b.state.Queue("dead").SetRole(nil, queue.Copy) }, 1},
-		"the queue is a replica":         {"q", beforePromotion, setRole(queue.Copy), 1},
-		"the queue has been deleted":     {"q", beforePromotion, func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }, 1},
+		"its move":                        {"q", beforePromotion, nil, 0},
+		"the original came late":          {"q", afterPromotion, nil, 0},
+		"a gap has taken the original":    {"q", never, nil, 1},
+		"a client's message":              {"", beforePromotion, nil, 1},
+		"a move from another queue":       {"other", beforePromotion, nil, 1},
+		"the queue has been handed back":  {"q", beforePromotion, setRole(queue.Former), 0},
+		"the destination is a replica":    {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op { return b.state.Queue("dead").SetRole(nil, queue.Copy) }, 1},
+		"the destination is a ring":       {"q", beforePromotion, redefineDestination(func(d *queue.Definition) { d.Ring = true }), 1},
+		"the destination has last values": {"q", beforePromotion, redefineDestination(func(d *queue.Definition) { d.LastValueKey = "key" }), 1},
+		"the queue is a replica":          {"q", beforePromotion, setRole(queue.Copy), 1},
+		"the queue has been deleted":      {"q", beforePromotion, func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}

@@ -21,7 +21,7 @@ func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 // had. If the queue has since been handed back, it passes them on as replication events.
 func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
 	d := q.Definition
-	if d.Came == nil || d.Until == 0 || r.seq > d.Missing || r.to < d.Missing {
+	if d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
 		return ops
 	}
 	for i := r.first; i < r.end; i++ {
