@@ -56,7 +56,7 @@ func (t target) isPromoted() bool {
 // or nil. The original's queue must be promoted, remember the original and no longer contain it.
 // The target must be that queue's expiry queue, and be promoted or have a promoted parent.
 func (f *Follower) isObsoleteExpiry(m *queue.Message, to target, expiry *record, origin string) bool {
-	if expiry == nil || to.q.Definition.Ring || to.q.KeepsLastValues() { // in such a target, m may replace a message, whose dequeue is not skipped
+	if expiry == nil || to.q.Definition.Ring || to.q.Definition.LastValueKey != "" { // in such a target, m may replace a message, whose dequeue is not skipped
 		return false
 	}
 	from := f.findTarget(expiry.queue, origin)

@@ -36,6 +36,7 @@ func TestPromotedQueueSkipsOnlyTheExpiryOfAMessageThatItHad(t *testing.T) {
 		"the destination is a replica":    {"q", beforePromotion, func(b *site, _ *queue.Queue) []queue.Op { return b.state.Queue("dead").SetRole(nil, queue.Copy) }, 1},
 		"the destination is a ring":       {"q", beforePromotion, redefineDestination(func(d *queue.Definition) { d.Ring = true }), 1},
 		"the destination has last values": {"q", beforePromotion, redefineDestination(func(d *queue.Definition) { d.LastValueKey = "key" }), 1},
+		"former last-value destination":   {"q", beforePromotion, redefineDestination(func(d *queue.Definition) { d.LastValueKey, d.Role = "key", queue.Former }), 1},
 		"the queue is a replica":          {"q", beforePromotion, setRole(queue.Copy), 1},
 		"the queue has been deleted":      {"q", beforePromotion, func(b *site, q *queue.Queue) []queue.Op { return b.state.Delete(nil, q) }, 1},
 	} {
