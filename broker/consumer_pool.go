@@ -166,7 +166,7 @@ func (r *readyConsumers) rest(l *outLink, exhausted bool) {
 func (r *readyConsumers) poolOf(l *outLink) *pool {
 	c := &l.consumer
 	switch {
-	case c.Browse, c.HasExclusions(), c.IsActive(), l.expectsClaims, l.leaving, len(l.follows) > 0, c.Reach != nil && l.reach == nil, l.mustSettle():
+	case c.Browse, c.HasExclusions(), c.IsActive(), l.expectsClaims, l.leaving, len(l.follows) > 0, l.isHeld(), l.mustSettle():
 		return nil
 	case l.forward != nil: // the other consumers of a forwarding queue get no messages
 		return nil

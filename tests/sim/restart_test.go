@@ -79,3 +79,40 @@ func restartUnderTraffic(t *testing.T, seeds uint64, stop func(s *Simulation, ho
 		})
 	})
 }
+
+// TestCrashKeepsGroupAtNewConsumer crashes a single broker whose disk has stalled since before a consumer attached (QUEUE 9.6). The stored
+// bound of QUEUE 9.5 already covers the group's messages. They reach one consumer only.
+func TestCrashKeepsGroupAtNewConsumer(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 5*time.Millisecond, func(s *Simulation) {
+		host := Interior(s, "A", StoreSection(s), QueueSection("q"))
+		access := Interior(s, "X").Join(host)
+		far := Interior(s, "Y").Join(access) // its claims arrive after the other consumer has resumed
+		Start(host, access, far)
+		AwaitQueue(s, far.Clients, "q")
+		session := access.Connect(s)
+		sender := session.Sender(SenderKinds[0], "q")
+		sender.Put(Durable("first"))
+		for _, body := range Numbers(0, 3) {
+			m := InGroup("g", body)
+			m.Header = Durable(body).Header
+			sender.Put(m)
+		}
+		older := session.Receiver("q")
+		Accept(older.Fetch("first"))
+		time.Sleep(time.Second)
+
+		host.Process.(*SimProcess).Stalled.Store(true)
+		newer := far.Connect(s).Receiver("q")
+		newer.Grant(3)
+		time.Sleep(time.Second)
+		host.Process.Kill()
+		older.Grant(3)
+		Start(host)
+		time.Sleep(time.Minute)
+
+		if a, b := len(older.Unread()), len(newer.Unread()); min(a, b) != 0 || max(a, b) != 3 {
+			s.Errorf("the consumers have %d and %d of the group's 3 messages", a, b)
+		}
+	})
+}
