@@ -117,15 +117,19 @@ func TestStopRefusesMessagesThatWaitForTheDisk(t *testing.T) {
 
 // A new consumer does not wait for its binding to be stored while the disk is full (QUEUE 9.6).
 func TestNewConsumerDoesNotWaitForAFullDisk(t *testing.T) {
-	Simulated(t, "stalled", func(t *Simulation) {
-		r := Standalone(t, StoreSection(t), QueueSection("q"))
-		Start(r)
-		session := r.Connect(t)
-		session.Sender(Named, "q").Put(Durable("m"))
-		defer fillDisk(t, r)()
-		time.Sleep(5 * time.Second) // the store notices the full disk only while it can write
-		r.Process.(*SimProcess).Stalled.Store(true)
-		defer r.Process.Kill()
-		session.Receiver("q").Fetch("m")
-	})
+	// The broker learns of the full disk from its store at its next tick.
+	for name, pause := range map[string]time.Duration{"known at the attach": time.Second, "known after the attach": 0} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, StoreSection(t), QueueSection("q"))
+			Start(r)
+			session := r.Connect(t)
+			session.Sender(Named, "q").Put(Durable("m"))
+			fillDisk(t, r)
+			r.AwaitLog("has been deleted or moved") // a stalled store would not notice the full disk
+			r.Process.(*SimProcess).Stalled.Store(true)
+			defer r.Process.Kill()
+			time.Sleep(pause)
+			session.Receiver("q").Fetch("m")
+		})
+	}
 }
