@@ -203,10 +203,6 @@ func (n *node) claim(k *core, feed *bridge) {
 	feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
 }
 
-// maxCameRanges bounds the ranges of sequence numbers that a promoted replica remembers as
-// received; see [queue.Definition.Came].
-const maxCameRanges = 256
-
 // promote makes a replica live at once. The source is notified when it can be reached. hasAll means
 // that the source has handed the queue over. An incomplete replica continues its sync, but skips
 // the messages that it has now, because they may have been consumed when they arrive again.
@@ -215,7 +211,7 @@ func (n *node) promote(k *core, hasAll bool) {
 	if d.Role == queue.Copy && d.Until != 0 {
 		k.logIncident(n, problem.Irregular, problem.Info,
 			"queue %q is promoted while it is incomplete: it gets the rest of its sync if the other site can still send it", d.Name)
-		came := n.q.Ranges(d.Missing, d.Until, maxCameRanges)
+		came := n.q.Ranges(d.Missing, d.Until, queue.MaxRanges)
 		d.Came = &came
 	} else if d.Missing, d.Until, d.Came = 0, 0, nil; d.Role == queue.Copy && !hasAll {
 		d.Missing = n.q.Next()

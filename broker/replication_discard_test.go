@@ -22,6 +22,23 @@ func settleNext(t *testing.T, b *broker.Broker, addr, name string, outcome amqp.
 	p.nc.Close()
 }
 
+// cutAndPromote lets the second site catch up, cuts its bridge, and promotes the queue or bridge name by force.
+func cutAndPromote(t *testing.T, first, second *broker.Broker, path *bridgePath, name string) {
+	t.Helper()
+	caughtUp(t, first, second)
+	disconnectBridge(t, first, path)
+	promote(t, second, name, true)
+}
+
+// expectLateLetter checks that the second site's queue "dead" has the first site's one message when the bridge has caught up.
+func expectLateLetter(t *testing.T, first, second *broker.Broker) {
+	t.Helper()
+	caughtUp(t, first, second)
+	if got := depth(second, "dead"); got != 1 {
+		t.Errorf("dead has %d messages, want the first site's", got)
+	}
+}
+
 // QUEUE 2.12: the first site is cut off, and discards a message after the second has been promoted.
 func TestPromotedSiteDecidesTheFateOfItsMessages(t *testing.T) {
 	t.Parallel()
@@ -61,15 +78,11 @@ func TestPromotedSiteDecidesTheFateOfItsMessages(t *testing.T) {
 					destination = "dead::s"
 				}
 				dead := queue.Definition{Name: "dead", Events: queue.AllEvents, Topic: queue.Topic{Enabled: tt.toTopic}}
-				first, firstAddr := start(t, broker.Options{}, logQueue(false), q, dead)
-				second, secondAddr := start(t, broker.Options{}, bridgeQueue(false))
-				path := bridgePathTo(t, second, firstAddr)
+				first, second, firstAddr, secondAddr, path := twoSitesWith(t, broker.Options{}, broker.Options{}, q, dead)
 				if !tt.sentAfterCut {
 					fillEach(t, firstAddr, "q", 1, 1)
 				}
-				caughtUp(t, first, second)
-				disconnectBridge(t, first, path)
-				promote(t, second, cmp.Or(tt.promoted, "bridge"), true)
+				cutAndPromote(t, first, second, path, cmp.Or(tt.promoted, "bridge"))
 
 				if tt.sentAfterCut {
 					fillEach(t, firstAddr, "q", 1, 1)
@@ -111,15 +124,11 @@ func TestPromotedSiteTakesTheExpiryOfAMessageThatItDropped(t *testing.T) {
 		for _, arrivesLate := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/late=%v", name, arrivesLate), func(t *testing.T) {
 				inVirtualTime(t, func(t *testing.T) {
-					first, firstAddr := start(t, broker.Options{}, logQueue(false), q, dead, topic)
-					second, _ := start(t, broker.Options{}, bridgeQueue(false))
-					path := bridgePathTo(t, second, firstAddr)
+					first, second, firstAddr, _, path := twoSitesWith(t, broker.Options{}, broker.Options{}, q, dead, topic)
 					if !arrivesLate {
 						fillEach(t, firstAddr, "q", 1, 1)
 					}
-					caughtUp(t, first, second)
-					disconnectBridge(t, first, path)
-					promote(t, second, "bridge", true)
+					cutAndPromote(t, first, second, path, "bridge")
 					spoiltQueue, spoiltDead := q, dead
 					spoil(&spoiltQueue, &spoiltDead)
 					mustSucceed(t, second.UpdateFor("", spoiltQueue))
@@ -139,10 +148,7 @@ func TestPromotedSiteTakesTheExpiryOfAMessageThatItDropped(t *testing.T) {
 					mustSucceed(t, second.UpdateFor("", q))
 					mustSucceed(t, second.UpdateFor("", dead))
 					mustSucceed(t, second.Delete(obstacle.Name, false, false))
-					caughtUp(t, first, second)
-					if got := depth(second, "dead"); got != 1 {
-						t.Errorf("dead has %d messages, want the first site's", got)
-					}
+					expectLateLetter(t, first, second)
 				})
 			})
 		}
@@ -155,13 +161,9 @@ func TestSkippedExpiryDoesNotCountAsReceived(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		q := queue.Definition{Name: "q", Events: queue.AllEvents, DefaultTTL: 5000, ExpiryAddress: "retry"}
 		retry := queue.Definition{Name: "retry", Events: queue.AllEvents, DefaultTTL: 5000, ExpiryAddress: "dead"}
-		first, firstAddr := start(t, broker.Options{}, logQueue(false), q, retry, queue.Definition{Name: "dead", Events: queue.AllEvents})
-		second, _ := start(t, broker.Options{}, bridgeQueue(false))
-		path := bridgePathTo(t, second, firstAddr)
+		first, second, firstAddr, _, path := twoSitesWith(t, broker.Options{}, broker.Options{}, q, retry, queue.Definition{Name: "dead", Events: queue.AllEvents})
 		fillEach(t, firstAddr, "q", 1, 1)
-		caughtUp(t, first, second)
-		disconnectBridge(t, first, path)
-		promote(t, second, "bridge", true)
+		cutAndPromote(t, first, second, path, "bridge")
 		spoilt := retry
 		spoilt.ExpiryAddress = ""
 		mustSucceed(t, second.UpdateFor("", spoilt))
@@ -169,10 +171,7 @@ func TestSkippedExpiryDoesNotCountAsReceived(t *testing.T) {
 		until(t, "the message to leave the second site", func() bool { return depth(second, "q")+depth(second, "retry") == 0 })
 		mustSucceed(t, second.UpdateFor("", retry))
 		path.hold(false)
-		caughtUp(t, first, second)
-		if got := depth(second, "dead"); got != 1 {
-			t.Errorf("dead has %d messages, want the first site's", got)
-		}
+		expectLateLetter(t, first, second)
 	})
 }
 
@@ -188,9 +187,7 @@ func TestRestartedSiteTakesALateExpiry(t *testing.T) {
 		p := open(t, firstAddr)
 		p.sender(0, "q")
 		p.put(0, 0, nil, (&amqp.Message{Body: "transient"}).Append(nil))
-		caughtUp(t, first, second)
-		disconnectBridge(t, first, path)
-		promote(t, second, "bridge", true)
+		cutAndPromote(t, first, second, path, "bridge")
 		second.Close()
 		second, _ = start(t, stored, bridgeQueue(false))
 		if got := depth(second, "q"); got != 0 {
@@ -198,9 +195,6 @@ func TestRestartedSiteTakesALateExpiry(t *testing.T) {
 		}
 		until(t, "the dead letter at the first site", func() bool { return depth(first, "dead") == 1 })
 		bridgePathTo(t, second, firstAddr)
-		caughtUp(t, first, second)
-		if got := depth(second, "dead"); got != 1 {
-			t.Errorf("dead has %d messages, want the first site's", got)
-		}
+		expectLateLetter(t, first, second)
 	})
 }

@@ -138,13 +138,17 @@ func (l *bridgePath) hold(down bool) {
 // twoSites starts a source broker that replicates queue-a and queue-b, and a backup broker with a bridge to it.
 func twoSites(t *testing.T, here, there broker.Options) (source, backup *broker.Broker, sourceAddr, backupAddr string, l *bridgePath) {
 	t.Helper()
-	source, sourceAddr = start(t, here, logQueue(here.Dir != ""),
+	return twoSitesWith(t, here, there,
 		queue.Definition{Name: "queue-a", Durable: here.Dir != "", Events: queue.AllEvents},
 		queue.Definition{Name: "queue-b", Durable: here.Dir != "", Events: queue.Enqueues})
+}
+
+// twoSitesWith starts a source broker with these queues, and a backup broker with a bridge to it.
+func twoSitesWith(t *testing.T, here, there broker.Options, queues ...queue.Definition) (source, backup *broker.Broker, sourceAddr, backupAddr string, l *bridgePath) {
+	t.Helper()
+	source, sourceAddr = start(t, here, append([]queue.Definition{logQueue(here.Dir != "")}, queues...)...)
 	backup, backupAddr = start(t, there, bridgeQueue(there.Dir != ""))
-	l = &bridgePath{t: t, from: joinDialer(backup, t), to: func() (net.Conn, error) { return connectTo(sourceAddr) }}
-	l.run()
-	return source, backup, sourceAddr, backupAddr, l
+	return source, backup, sourceAddr, backupAddr, bridgePathTo(t, backup, sourceAddr)
 }
 
 func logQueue(durable bool) queue.Definition {

@@ -100,15 +100,27 @@ func (q *Queue) From(s Seq) (Seq, bool) { return q.index.next(anyState, s) }
 func (q *Queue) Ranges(from, until Seq, most int) [][2]Seq {
 	all := [][2]Seq{}
 	for s, ok := q.From(from); ok && s < until; s, ok = q.From(s + 1) {
-		if last := len(all) - 1; last >= 0 && all[last][1] == s {
-			all[last][1] = s + 1
-		} else if len(all) == most {
+		if all, ok = AppendToRanges(all, s, most); !ok {
 			break
-		} else {
-			all = append(all, [2]Seq{s, s + 1})
 		}
 	}
 	return all
+}
+
+// MaxRanges bounds the ranges of sequence numbers that a promoted replica remembers as received.
+const MaxRanges = 256
+
+// AppendToRanges adds s to the last of the ranges [from, until), or as a new range. It reports false,
+// and adds nothing, if that would make more than most ranges.
+func AppendToRanges(ranges [][2]Seq, s Seq, most int) ([][2]Seq, bool) {
+	if last := len(ranges) - 1; last >= 0 && ranges[last][1] == s {
+		ranges[last][1]++
+		return ranges, true
+	}
+	if len(ranges) >= most {
+		return ranges, false
+	}
+	return append(ranges, [2]Seq{s, s + 1}), true
 }
 
 // Leaving reports whether the message is dequeued, or its Dequeue is proposed.

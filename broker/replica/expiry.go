@@ -7,16 +7,14 @@ import "qdrouter/broker/queue"
 // (QUEUE 2.12). What a queue has had is kept only in memory, because a restart can lose transient or
 // damaged messages. Forgetting it can only repeat an expired message.
 
-// maxReceivedRanges bounds the ranges of messages that are remembered for one promoted queue.
-const maxReceivedRanges = 256
-
 // Remember records which messages the replica q holds, before it is promoted without a handover.
 func (f *Follower) Remember(q *queue.Queue) {
 	if q.Definition.ExpiryAddress != "" {
-		f.setReceived(q, q.Ranges(0, q.Next(), maxReceivedRanges))
+		f.setReceived(q, q.Ranges(0, q.Next(), queue.MaxRanges))
 	}
 }
 
+// setReceived stores the ranges of the messages that q has had. A zero Follower has no map for them yet.
 func (f *Follower) setReceived(q *queue.Queue, ranges [][2]queue.Seq) {
 	if f.received == nil {
 		f.received = map[queue.ID][][2]queue.Seq{}
@@ -36,11 +34,7 @@ func (f *Follower) rememberLate(to target, seqs []queue.Seq) {
 	}
 	ranges := f.received[to.q.ID]
 	for _, s := range seqs {
-		if last := len(ranges) - 1; last >= 0 && ranges[last][1] == s {
-			ranges[last][1]++
-		} else if len(ranges) < maxReceivedRanges {
-			ranges = append(ranges, [2]queue.Seq{s, s + 1})
-		}
+		ranges, _ = queue.AppendToRanges(ranges, s, queue.MaxRanges)
 	}
 	f.setReceived(to.q, ranges)
 }
@@ -54,9 +48,10 @@ func (t target) isPromoted() bool {
 // isObsoleteExpiry reports whether the source's message m for the target must be skipped, because
 // this site has already dealt with its original. expiry is the dequeue that may be that original's,
 // or nil. The original's queue must be promoted, remember the original and no longer contain it.
-// The target must be that queue's expiry queue, and be promoted or have a promoted parent.
+// The target must be that queue's expiry queue, and be promoted or have a promoted parent. It must
+// not be a ring or a last-value queue: there m may replace a message, whose dequeue is not skipped.
 func (f *Follower) isObsoleteExpiry(m *queue.Message, to target, expiry *record, origin string) bool {
-	if expiry == nil || to.q.Definition.Ring || to.q.Definition.LastValueKey != "" { // in such a target, m may replace a message, whose dequeue is not skipped
+	if expiry == nil || to.q.Definition.Ring || to.q.Definition.LastValueKey != "" {
 		return false
 	}
 	from := f.findTarget(expiry.queue, origin)
