@@ -107,7 +107,8 @@ func (q *Queue) Ranges(from, until Seq, most int) [][2]Seq {
 	return all
 }
 
-// MaxRanges bounds the ranges of sequence numbers that a promoted replica remembers as received.
+// MaxRanges bounds the ranges of sequence numbers that a promoted replica remembers as received:
+// those of [Definition.Came], and those for which it skips its source's late expiries.
 const MaxRanges = 256
 
 // AppendToRanges adds s to the last of the ranges [from, until), or as a new range. It reports false,

@@ -120,16 +120,34 @@ func TestNewConsumerDoesNotWaitForAFullDisk(t *testing.T) {
 	// The broker learns of the full disk from its store at its next tick.
 	for name, pause := range map[string]time.Duration{"known at the attach": time.Second, "known after the attach": 0} {
 		Simulated(t, name, func(t *Simulation) {
-			r := Standalone(t, StoreSection(t), QueueSection("q"))
-			Start(r)
-			session := r.Connect(t)
+			host := Interior(t, "A", StoreSection(t), QueueSection("q"))
+			access := Interior(t, "X").Join(host)
+			Start(host, access)
+			AwaitQueue(t, access.Clients, "q")
+			session := access.Connect(t)
 			session.Sender(Named, "q").Put(Durable("m"))
-			fillDisk(t, r)
-			r.AwaitLog("has been deleted or moved") // a stalled store would not notice the full disk
-			r.Process.(*SimProcess).Stalled.Store(true)
-			defer r.Process.Kill()
+			fillDisk(t, host)
+			host.AwaitLog("has been deleted or moved") // a stalled store would not notice the full disk
+			host.Process.(*SimProcess).Stalled.Store(true)
+			defer host.Process.Kill()
 			time.Sleep(pause)
 			session.Receiver("q").Fetch("m")
 		})
 	}
+}
+
+// A consumer at a single broker's own router does not wait for its binding to be stored (QUEUE 9.6).
+func TestLocalConsumerDoesNotWaitForItsBinding(t *testing.T) {
+	Simulated(t, "stalled disk", func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), QueueSection("q"))
+		Start(r)
+		session := r.Connect(t)
+		sender := session.Sender(Named, "q")
+		sender.Put(Durable("first"))
+		sender.Put(Durable("second"))
+		session.Receiver("q").Fetch("first") // the stored bound of QUEUE 9.5 now covers both messages
+		r.Process.(*SimProcess).Stalled.Store(true)
+		defer r.Process.Kill()
+		session.Receiver("q").Fetch("second")
+	})
 }
